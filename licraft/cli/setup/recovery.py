@@ -160,9 +160,9 @@ def _warn_of_losses(
             )
     forgotten = {
         id: held
-        for each in (*later, *filter(None, [replaced]))
-        if each.pool_key == state.pool_key
-        for id, held in each.pool_held.items()
+        for saved in (*later, *filter(None, [replaced]))
+        if saved.pool_key == state.pool_key
+        for id, held in saved.pool_held.items()
         if held.purpose is HoldPurpose.OFFLINE and held.count and held.until_s > time.time()
         if id not in state.pool_held or state.pool_held[id].until_s < held.until_s
     }
