@@ -124,6 +124,20 @@ ROUNDS = {
         ),
     ],
 }
+USER_UNITS = [
+    edit("user's unit", "~/.config/systemd/user/licraft.service", "# mine", "has your changes"),
+    Change(
+        "user's disabled units",
+        f"systemctl --user disable --now licraft {TIMER}",
+        f"systemctl --user is-enabled licraft {TIMER}",
+        f"systemctl --user enable --now {TIMER}",
+    ),
+]
+WRAPPER = Change(
+    "wrapper of an installation by pip",
+    "sed -i '2a export TZ=UTC' /opt/licraft/bin/licraft",
+    "grep TZ /opt/licraft/bin/licraft",
+)
 NO_BACKUP_ALERT = Change(
     "alert for missed backups",
     "licraft pool set --backup-interval 0",

@@ -260,7 +260,10 @@ def setup(
         raise click.UsageError("--delete-backups needs --uninstall")
     _validate_options(options, layout)
     if not (layout.is_system or user or layout.has_pool) and SYSTEM_LAYOUT.has_pool:
-        raise CommandError("this machine's server was set up as root: run this command with sudo")
+        raise CommandError(
+            f"this machine's server, in {SYSTEM_LAYOUT.pool}, was set up as root: run this "
+            "command with sudo"
+        )
     # These would redirect the commands that setup runs, or override the server's configuration.
     for name in [name for name in os.environ if name.startswith("LICRAFT_")]:
         del os.environ[name]
@@ -382,8 +385,10 @@ def _set_up(layout: Layout, options: _Options) -> None:
 def _adopt_existing_pool(layout: Layout, options: _Options) -> bool:
     """Take over a user's pool if there is one, and refuse to replace any other server."""
     if not layout.is_system:
-        if layout.pool.with_suffix(MOVING_SUFFIX).exists():
-            raise CommandError("root has begun to take this server over: repeat setup with sudo")
+        if (moving := layout.pool.with_suffix(MOVING_SUFFIX)).exists():
+            raise CommandError(
+                f"root has begun to take this server over, from {moving}: repeat setup with sudo"
+            )
         return False
     if found := list_system_server_files():
         raise CommandError(

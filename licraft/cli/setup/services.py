@@ -221,13 +221,16 @@ class SystemService(Service):
             launcher = Path(sys.executable).with_name("licraft")
             is_usable = launcher.exists() and launcher.resolve() != _PROGRAM.resolve()
             command = [str(launcher)] if is_usable else find_own_command()
-            wrapper = f'{WRAPPER_HEADER}exec {shlex.join(command)} "$@"\n'
+            line = f'exec {shlex.join(command)} "$@"'
+            wrapper = re.sub(r'(?m)^exec .* "\$@"$', lambda _: line, before)  # Other lines stay.
+            wrapper = wrapper if line in wrapper else f"{WRAPPER_HEADER}{line}\n"
             source = Path(licraft.__file__).parents[1]
             paths = sorted({Path(sys.prefix), Path(sys.base_prefix), source} - {Path("/usr")})
             drop_in = {units.DROP_IN: units.render_visible_paths(paths)}
             self._write_units(SYSTEM_UNIT_DIR / f"{units.SERVER_UNIT}.d", drop_in)
             _PROGRAM.parent.mkdir(parents=True, exist_ok=True)
-            write_atomically(_PROGRAM, wrapper.encode(), 0o755)
+            if wrapper != before:
+                write_atomically(_PROGRAM, wrapper.encode(), 0o755)
             self.remaining.append(
                 f"Keep {sys.prefix}, and let only administrators change it: the server and root's "
                 "daily job run from there."

@@ -9,7 +9,15 @@ from support.external.containers import base_image, booted_machine, soak
 from support.external.containers import podman_fixture as podman_fixture
 
 from licraft import __version__
-from released.setup_changes import FILES, NO_BACKUP_ALERT, ROUNDS, TIMER, list_steps
+from released.setup_changes import (
+    FILES,
+    NO_BACKUP_ALERT,
+    ROUNDS,
+    TIMER,
+    USER_UNITS,
+    WRAPPER,
+    list_steps,
+)
 from released.upgrades.test_upgrade_setup import find_archive
 
 PACKAGES = "systemd-sysv dbus libpam-systemd iproute2 firewalld ufw openssl procps netbase"
@@ -28,7 +36,7 @@ def test_a_repeated_setup_keeps_changes_to_files_and_units(tmp_path):
         f"{sys.executable} -m licraft setup --pool office --address 127.0.0.1",
         *list_steps(FILES, "licraft setup --yes"),
         f"systemctl enable --now {TIMER}; echo damaged > /etc/licraft/alpha.crt",
-        *list_steps([NO_BACKUP_ALERT], "licraft setup --yes"),
+        *list_steps([NO_BACKUP_ALERT, WRAPPER], "licraft setup --yes"),
         "cmp /etc/licraft/alpha.crt /var/lib/licraft-pool/alpha.crt && grep alpha.crt printed",
     ]
     script = "\n".join(f"{{ {step}\n}}" for step in steps)
@@ -57,3 +65,20 @@ def test_changes_survive_with_real_systemd_and_firewalls(
             f"licraft --version | grep -F {__version__}",
         ):
             inside("sh", "-ec", f"cd /srv; {step}")
+
+
+@soak("podman", "runc", "debootstrap", "micromamba")
+def test_changes_to_a_user_service_survive(podman, tmp_path, tmp_path_factory):
+    archive = find_archive(tmp_path_factory.getbasetemp(), __version__)
+    image = base_image(podman, tmp_path, "bookworm", PACKAGES.split())
+    with booted_machine(podman, image, archive, options=["--cap-add=NET_ADMIN"]) as inside:
+        inside("sh", "-ec", "cd /srv; tar xf *.tar.gz; useradd -m ann; loginctl enable-linger ann")
+        inside("sh", "-ec", "systemctl start user@$(id -u ann)")
+        path = f"/srv/licraft-{__version__}/bin:$PATH"
+        prepare = f"export XDG_RUNTIME_DIR=/run/user/$(id -u) PATH={path}"
+        for step in (
+            "licraft setup --yes --pool office --address 127.0.0.1",
+            f"systemctl --user is-enabled licraft; systemctl --user is-active {TIMER}",
+            *list_steps(USER_UNITS, "licraft setup --yes"),
+        ):
+            inside("su", "-l", "ann", "-c", f"set -e; {prepare}; {step}")
