@@ -8,6 +8,7 @@ import shutil
 import time
 from collections.abc import Sequence
 from contextlib import suppress
+from datetime import UTC, datetime
 from pathlib import Path
 
 import click
@@ -40,7 +41,9 @@ from licraft.config.settings import Settings
 from licraft.core.pool.state import PoolState
 from licraft.core.seats.pool_held_seats import HoldPurpose
 from licraft.errors import LicraftError, SettingsError
+from licraft.provisioning.certificate_renewal import CertificateRenewer
 from licraft.provisioning.directory_backup import POOL_SECRET_FILE
+from licraft.provisioning.external_certificates import read_certificates
 from licraft.provisioning.pool_directory import (
     SETUP_RECORD_FILE,
     list_configuration_files,
@@ -104,6 +107,7 @@ def restore_files(
         if layout.is_system and file.stat().st_uid and not arguments:
             distrust_pool_directory(staged, str(file))
         _reset_record(layout, staged, name, str(file) if backup else "")
+        _renew_expired_ca(staged)
         _set_damaged_files_aside(layout.pool)
         service.stop()
         server = read_own_server(staged)
@@ -243,6 +247,16 @@ def _require_replaceable(directory: Path) -> None:
             "nothing was restored: this machine's server is running with a license. To go back to "
             "the backup anyway, stop the server first"
         )
+
+
+def _renew_expired_ca(directory: Path) -> None:
+    """A new address gets new certificates, after which no renewal would seem to be due."""
+    now = datetime.now(UTC)
+    with suppress(SettingsError):  # The CA may be a company's.
+        cas = read_certificates(directory / "ca.crt")
+        is_expired = cas and all(ca.not_valid_after_utc < now for ca in cas)
+        if is_expired and CertificateRenewer(directory, read_servers(directory), now).renew_ca():
+            print_message("renewed the expired CA: give every desktop the new connection file")
 
 
 def _set_damaged_files_aside(directory: Path) -> None:
