@@ -4,19 +4,14 @@ To skip the builds, set SETUP_ARCHIVES to a directory with the archives of all v
 """
 
 import json
-import os
-import sys
-from pathlib import Path
 
 import pytest
-from support.external.archives import ROOT, build_archive, run
 from support.external.containers import bare_machine, soak
 from support.external.containers import podman_fixture as podman_fixture
 from support.polling import wait_for
-from support.runner.builds import build_shared
 
 from licraft import __version__
-from released.upgrade_fixtures import RELEASES
+from released.setup_archives import find_archive
 
 PLACES = """
     /etc/licraft /etc/licraft/licenses /etc/systemd/system/licraft.service.d /opt/licraft
@@ -25,22 +20,6 @@ PLACES = """
 """.replace("\n", "")
 FILES = "find /etc /opt /usr /var/lib -ipath '*licraft*' ! -type d ! -path '*/notes.txt'"
 POLICY = "{number: 1, groups: {designers: [ann]}}"
-COMMITS = {version: commit for commit, version in RELEASES.items()}
-
-
-def find_archive(base, version):
-    def build(directory):
-        if version == __version__:
-            return build_archive(directory, "--fast", is_compiled=False)
-        source = directory / "source"
-        run("git", "clone", "--quiet", "--no-checkout", ROOT, source)
-        run("git", "-C", source, "checkout", "--quiet", COMMITS[version])
-        environ = "env", f"PYTHONPATH={source}", "LICRAFT_COMPILE=0"
-        command = sys.executable, source / "packaging/archive", "--fast", "--out", directory
-        return run(*environ, *command)
-
-    directory = os.environ.get("SETUP_ARCHIVES") or build_shared(base, f"setup {version}", build)
-    return Path(directory, f"licraft-{version}-linux-x86_64.tar.gz")
 
 
 @soak("podman", "runc", "debootstrap", "micromamba")

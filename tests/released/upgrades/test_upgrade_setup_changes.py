@@ -4,11 +4,13 @@ import shlex
 import sys
 
 import pytest
-from docs.test_deploying import follow
+from docs.page import Command
+from docs.reader import Reader
 from support.external.containers import base_image, booted_machine, soak
 from support.external.containers import podman_fixture as podman_fixture
 
 from licraft import __version__
+from released.setup_archives import find_archive
 from released.setup_changes import (
     FILES,
     NO_BACKUP_ALERT,
@@ -18,7 +20,6 @@ from released.setup_changes import (
     WRAPPER,
     list_steps,
 )
-from released.upgrades.test_upgrade_setup import find_archive
 
 PACKAGES = "systemd-sysv dbus libpam-systemd iproute2 firewalld ufw openssl procps netbase"
 NETWORK = """
@@ -41,7 +42,10 @@ def test_a_repeated_setup_keeps_changes_to_files_and_units(tmp_path):
     ]
     script = "\n".join(f"{{ {step}\n}}" for step in steps)
     (tmp_path / "steps.sh").write_text(script)
-    follow(tmp_path, (f"ssh office sh -ex {shlex.quote(str(tmp_path / 'steps.sh'))}", None))
+    (notes := tmp_path / "notes").mkdir()
+    command = f"ssh office sh -ex {shlex.quote(str(tmp_path / 'steps.sh'))}"
+    with Reader("setup", tmp_path, notes) as reader:
+        reader.follow([Command(0, command, None)])
 
 
 @soak("podman", "runc", "debootstrap", "micromamba")
