@@ -19,7 +19,7 @@ from licraft.cli.common.terminal.errors import CommandError
 from licraft.cli.common.terminal.messages import is_stderr_terminal, print_message
 from licraft.cli.deploy import own_files, windows_target
 from licraft.cli.deploy.release import Release, ReleaseInfo
-from licraft.cli.setup.daily import list_backups
+from licraft.cli.setup.backup_space import list_backups
 from licraft.cli.setup.layout import read_own_server, read_record
 from licraft.cli.setup.programs import require_success, run_program
 from licraft.cli.setup.services import Service, is_newer
@@ -82,6 +82,7 @@ _TASK = """\
     <DisallowStartIfOnBatteries>false</DisallowStartIfOnBatteries>
     <StopIfGoingOnBatteries>false</StopIfGoingOnBatteries>
     <StartWhenAvailable>true</StartWhenAvailable>
+    <Enabled>{enabled}</Enabled>
     <ExecutionTimeLimit>PT1H</ExecutionTimeLimit>
   </Settings>
   <Actions Context="System">
@@ -145,6 +146,7 @@ class WindowsService(Service):
 
     def start(self) -> None:
         """Install licraft unless the machine has a later version, and deploy."""
+        start_type = self._choose_start_type()
         before = _CURRENT.read_text("utf-8") if _CURRENT.exists() else ""
         release, version = self._install_release(before)
         _install_launcher(release)
@@ -156,15 +158,19 @@ class WindowsService(Service):
         # Windows downloads most root CAs when its own programs need them, but not for Python.
         roots = runtime / "Lib/site-packages/certifi/cacert.pem"
         command = [python, *_SERVICE_MODULE, *_SERVICE_ARGUMENTS, f"SSL_CERT_FILE={roots}"]
-        windows_services.install_service(paths.SERVICE_NAME, "Floating-license server", command)
+        windows_services.install_service(
+            paths.SERVICE_NAME, "Floating-license server", command, start_type
+        )
         write_atomically(_CURRENT, release.encode(), 0o644)
         self._log_start = len(self._read_whole_log())
         is_outdated = self._fetch_running_version() != version
         self._deploy(restart=is_outdated or release != before)
         self._mark_pool_directory()
         daily = f'/d /c ""{_LAUNCHER}" setup --daily >"{paths.DAILY_LOG}" 2>&1"'
-        _schedule_task(_DAILY_TASK, find_system_program("cmd"), daily)
-        _schedule_task(_BOOT_TASK, f'"{python}"', " ".join([*_SERVICE_MODULE, "--start-if-missed"]))
+        self.has_timer = self._schedule_task(_DAILY_TASK, find_system_program("cmd"), daily)
+        self._schedule_task(
+            _BOOT_TASK, f'"{python}"', " ".join([*_SERVICE_MODULE, "--start-if-missed"])
+        )
         if windows_machine.set_in_machine_path(_LAUNCHER.parent, True):
             self.remaining.append(
                 "The command `licraft` works in terminals that you open from now on. Open them "
@@ -174,6 +180,34 @@ class WindowsService(Service):
             if old.name != release and old != find_own_archive():
                 with suppress(OSError):  # The next setup deletes a release that is in use.
                     own_files.delete_files(own_files.list_release_files(old), old)
+
+    def _choose_start_type(self) -> int:
+        """Keep the administrator's choice."""
+        name = paths.SERVICE_NAME
+        if self.is_fresh or not windows_services.read_service_state(name):
+            return windows_services.AUTO_START
+        start_type = windows_services.read_start_type(name)
+        command = f"sc config {name} start= auto"
+        if start_type == windows_services.DISABLED:
+            raise CommandError(f"the service {name} is disabled: run `{command}`, and repeat setup")
+        if start_type != windows_services.AUTO_START:
+            self.description = self.description.replace("starts at", "does not start at")
+            self.remaining.append(f"To start the service at boot, run:\n{command}")
+        return start_type
+
+    def _schedule_task(self, name: str, command: str, arguments: str) -> bool:
+        """Create a task unless the administrator has disabled it. Return whether it is enabled."""
+        query = run_program(find_system_program("schtasks"), "/query", "/tn", name, "/xml")
+        exists = not (self.is_fresh or query.returncode)
+        is_enabled = not (exists and "<Enabled>false</Enabled>" in query.stdout)
+        if not (exists and name == _DAILY_TASK):  # Only the other's command changes by release.
+            _create_task(name, command, arguments, is_enabled=is_enabled)
+        if not is_enabled:
+            self.remaining.append(
+                f"The task {name} is disabled. To enable it, run:\n"
+                f"schtasks /change /tn {name} /enable"
+            )
+        return is_enabled
 
     def _install_release(self, current: str) -> tuple[str, str]:
         """Copy and verify this process's archive. Return the name and version that are to run."""
@@ -294,10 +328,12 @@ def _replace_file(path: Path, content: bytes) -> None:
         own_files.delete_files([aside])
 
 
-def _schedule_task(name: str, command: str, arguments: str) -> None:
+def _create_task(name: str, command: str, arguments: str, *, is_enabled: bool) -> None:
     description, trigger = _TASKS[name]
     action = {"command": escape(command), "arguments": escape(arguments)}
-    task = _TASK.format(description=description, trigger=trigger, **action)
+    task = _TASK.format(
+        description=description, trigger=trigger, enabled=str(is_enabled).lower(), **action
+    )
     file = paths.ROOT / f"task{TEMPORARY_SUFFIX}.xml"
     file.write_text(task, "utf-16")
     try:

@@ -17,6 +17,8 @@ STOPPED = 1
 START_PENDING = 2
 STOP_PENDING = 3
 RUNNING = 4
+AUTO_START = 2
+DISABLED = 4
 STOP_CONTROL = 0x1
 RELOAD_CONTROL = 0x6
 """SERVICE_CONTROL_PARAMCHANGE, which only administrators may send."""
@@ -26,7 +28,6 @@ _ACCEPT_STOP_RELOAD_PRESHUTDOWN = 0x1 | 0x8 | 0x100
 _MANAGER_CONNECT_AND_CREATE = 0x1 | 0x2
 _SERVICE_ALL_ACCESS = 0xF01FF
 _OWN_PROCESS = 0x10
-_AUTO_START = 2
 _ERROR_NORMAL = 1
 _CONFIG_DESCRIPTION = 1
 _CONFIG_FAILURE_ACTIONS = 2
@@ -88,11 +89,13 @@ def _open_service(name: str) -> Iterator[wintypes.HANDLE]:
         yield service
 
 
-def install_service(name: str, description: str, command: list[str]) -> None:
-    """Create or update a service that starts at boot, as the virtual account `NT SERVICE\\name`."""
+def install_service(
+    name: str, description: str, command: list[str], start_type: int = AUTO_START
+) -> None:
+    """Create or update a service that runs as the virtual account `NT SERVICE\\name`."""
     # Unquoted, C:\Program Files\x.exe could start C:\Program.exe.
     line = f'"{command[0]}" {list2cmdline(command[1:])}'
-    settings = _OWN_PROCESS, _AUTO_START, _ERROR_NORMAL, line, None, None, None
+    settings = _OWN_PROCESS, start_type, _ERROR_NORMAL, line, None, None, None
     account = f"NT SERVICE\\{name}", None
     if not read_service_state(name):
         with _open_manager() as manager:
@@ -125,11 +128,14 @@ def read_service_state(name: str) -> int:
 
 def is_stopped_but_automatic(name: str) -> bool:
     """Return whether a service is stopped although it is set to start at boot."""
-    if read_service_state(name) != STOPPED:
-        return False
+    return read_service_state(name) == STOPPED and read_start_type(name) == AUTO_START
+
+
+def read_start_type(name: str) -> int:
+    """Return when an existing service starts, such as `AUTO_START`."""
     path = rf"SYSTEM\CurrentControlSet\Services\{name}"
     with winreg.OpenKey(winreg.HKEY_LOCAL_MACHINE, path) as key:
-        return bool(winreg.QueryValueEx(key, "Start")[0] == _AUTO_START)
+        return int(winreg.QueryValueEx(key, "Start")[0])
 
 
 def start_service(name: str) -> None:

@@ -261,6 +261,17 @@ def miss_start(office):
     for start_type in (DISABLED, MANUAL):
         set_start_type(start_type)
         assert not is_started_by_task()
+    daily = office.machine.drive / "licraft-daily.xml"
+    enabled = daily.read_text("utf-16")
+    disabled = enabled.replace("<Enabled>true", "<Enabled>false")
+    daily.write_text(disabled, "utf-16")
+    printed = office.setup("--yes")
+    assert "start= auto" in printed
+    assert "The task licraft-daily is disabled" in printed
+    assert daily.read_text("utf-16") == disabled
+    daily.write_text(enabled, "utf-16")
+    office.machine.reboot()
+    assert not is_started_by_task()  # Setup has kept the start type.
     set_start_type(AUTOMATIC)  # The service is now as it is after a start that has failed.
     assert is_started_by_task()
 
