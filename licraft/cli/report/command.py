@@ -338,7 +338,7 @@ def _build_usage_report(
 
     now = datetime.now().astimezone()
     if directories:
-        logs = load_logs_from_directories(directories, one_pool=True)
+        logs = load_logs_from_directories(directories, one_pool_until=period_end(last, now))
         now = min(now, logs.end.astimezone())
     end = period_end(last, now)
     begin = start_of_day(first or default_first_day(end, by))

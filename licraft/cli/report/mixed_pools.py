@@ -41,11 +41,11 @@ class _Features:
     licensed: set[str] = field(default_factory=set)
 
 
-def require_one_pool(logs: Sequence[LogCopy]) -> None:
+def require_one_pool(logs: Sequence[LogCopy], until: datetime) -> None:
     """Raise CommandError if a report would compare one pool's license with another's usage."""
     features: dict[LogCopy, _Features] = {}
     for one, two in combinations(logs, 2):
-        if not _are_unrelated(one, two):
+        if max(one.begin, two.begin) >= until or not _are_unrelated(one, two):
             continue
         for log in {one, two} - features.keys():
             features[log] = _collect_features(log)
@@ -70,13 +70,15 @@ def _are_unrelated(one: LogCopy, two: LogCopy) -> bool:
 
     # IDs alone are not enough: two pools' servers may have the same name and start time.
     seen: set[tuple[datetime, str, bool]] = set()
+    active = set()
     for time, id, is_first in merge(read(one), read(two)):
         if (time, id, not is_first) in seen:
             return False
         if len(seen) > _MAX_COMPARED:
             seen.clear()
         seen.add((time, id, is_first))
-    return True
+        active.add(is_first)
+    return len(active) == 2  # Otherwise, one may fill a gap in the other.
 
 
 def _collect_features(log: LogCopy) -> _Features:

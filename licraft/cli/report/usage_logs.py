@@ -97,10 +97,12 @@ class UsageLogs:
         )
 
 
-def load_logs_from_directories(directories: Iterable[Path], *, one_pool: bool = False) -> UsageLogs:
+def load_logs_from_directories(
+    directories: Iterable[Path], *, one_pool_until: datetime | None = None
+) -> UsageLogs:
     """Open the usage logs in copies of servers' `usage` directories.
 
-    With `one_pool`, refuse logs whose licenses would be mistaken for each other.
+    Refuse logs whose licenses would be mistaken for each other before `one_pool_until`.
     """
     from licraft.cli.report.mixed_pools import LogCopy, require_one_pool
     from licraft.server.usage.log_files import UsageFiles, list_usage_files, read_time_range
@@ -132,8 +134,8 @@ def load_logs_from_directories(directories: Iterable[Path], *, one_pool: bool = 
         for site in describe_site_logs(found, 0, None):
             if site.site not in copies or (site.until or "") > (copies[site.site][0].until or ""):
                 copies[site.site] = site, found / SITES / site.site
-    if one_pool:
-        require_one_pool(opened)
+    if one_pool_until:
+        require_one_pool(opened, one_pool_until)
     # Several logs are merged event by event, because each may lack events that another one has.
     parts = read_log_parts(found) if len(logs) == 1 else None
     sites = [site for site, _ in copies.values()]

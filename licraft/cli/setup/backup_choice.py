@@ -92,7 +92,8 @@ def _list_candidates(directory: Path) -> list[Candidate]:
 class BackupChooser:
     """Finds the newest backup with which the server starts. It changes no backup."""
 
-    def __init__(self, layout: Layout, *, is_moving: bool) -> None:
+    def __init__(self, layout: Layout, *, is_moving: bool, adds_vendor_keys: bool) -> None:
+        self._adds_vendor_keys = adds_vendor_keys
         self._layout = layout
         self._is_moving = is_moving
         self.found: list[Candidate] = []
@@ -167,7 +168,9 @@ class BackupChooser:
             list(check_https_certificate(https[0], https[1], [server.host], None))
         vendors = server.settings.vendor_keys
         inside = [path for key, path in files.items() if key.startswith("vendor_keys")]
-        needs_keys = candidate.has_license and not candidate.state.uplink
+        needs_keys = candidate.has_license and not (
+            candidate.state.uplink or self._adds_vendor_keys
+        )
         if not load_trusted_keys(inside)[0] and needs_keys and len(inside) == len(vendors) > 0:
             raise CommandError(f"{inside[0]} has no vendor key")
         is_due = any(

@@ -24,7 +24,7 @@ from licraft.util.portable.files import copy_permissions
 
 TIME_FORMAT = "%Y-%m-%d-%H%M%S"
 HEADROOM_BYTES = 64 * 1024 * 1024
-"""Left free on any disk, for what is written there until the next backup."""
+"""Left free for what is written until the next backup. A separate disk keeps at most 5% free."""
 NEGLIGIBLE_BYTES = 16 * 1024 * 1024
 """Backups may always take this much. Deleting them would not help a disk that others fill."""
 _COMPRESSION_RATIO = 4
@@ -69,7 +69,10 @@ class BackupSpace:
         """Thin out the backups so that another one fits, or else raise CommandError if allowed."""
         with suppress(OSError):  # The backup itself reports a directory that is unusable.
             self._delete_unfinished()
-            self.thin_out(self._estimate_backup_bytes())
+            needed = self._estimate_backup_bytes()
+            if not self._shares_disk() and shutil.disk_usage(self._directory).free > 2 * needed:
+                return  # If the backup then fails, no older one has been given up for it.
+            self.thin_out(needed)
             # A backup that replaces another needs the server's reserve only while it is written.
             floor = CRITICAL_BYTES if self._list_sizes() else RESERVE_BYTES
             size = self._estimate_log_bytes()
@@ -144,10 +147,10 @@ class BackupSpace:
         usage = shutil.disk_usage(self._directory)
         if not usage.total:  # Some network file systems report no sizes.
             return float("inf")
-        reserve = HEADROOM_BYTES
+        reserve = min(HEADROOM_BYTES, usage.total // 20)
         if self._shares_disk():
             is_parent = (self._data / "usage" / SITES).exists()
-            reserve += SITE_RESERVE_BYTES if is_parent else RESERVE_BYTES
+            reserve = HEADROOM_BYTES + (SITE_RESERVE_BYTES if is_parent else RESERVE_BYTES)
         return max(NEGLIGIBLE_BYTES, usage.free + sum(self._list_sizes().values()) - reserve)
 
     def _shares_disk(self) -> bool:

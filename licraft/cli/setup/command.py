@@ -323,7 +323,13 @@ def _set_up(layout: Layout, options: _Options) -> None:
     if options.restore:
         wait_s = None if options.now else options.ttl_s or 0.0
         recovery.restore_files(
-            layout, service, options.restore, options.addresses, wait_s, yes=options.yes
+            layout,
+            service,
+            options.restore,
+            options.addresses,
+            wait_s,
+            yes=options.yes,
+            adds_vendor_keys=bool(keys),
         )
     service.is_fresh = bool(options.restore) or not layout.has_pool
     remaining = []

@@ -61,7 +61,8 @@ def open_port(
     firewall = find_firewall() if layout.is_system and record.firewall else ""
     hosts = [server.host, *list_client_hosts(server)]
     off_limits: set[str] = set()
-    if record.firewall_zones:
+    # ufw's zone has no name. What was opened in one firewall says nothing about another.
+    if record.firewall_zones and ("" in record.firewall_zones) == (firewall != _FIREWALLD):
         before = _read_zones(firewall, record.opened_port)
         known = {*record.firewall_zones, *_choose_zones(firewall, before, earlier_hosts or hosts)}
         was_open = {name for name in known if name not in before or before[name].is_open}

@@ -66,13 +66,14 @@ def restore_files(
     wait_s: float | None,
     *,
     yes: bool,
+    adds_vendor_keys: bool = False,
 ) -> None:
     """Recreate the pool directory from a backup, and set the earlier files and data aside.
 
     A cold backup has the state too, so the old seats must expire first: that takes at least
     `wait_s`, unless it is None.
     """
-    chooser = BackupChooser(layout, is_moving=bool(addresses))
+    chooser = BackupChooser(layout, is_moving=bool(addresses), adds_vendor_keys=adds_vendor_keys)
     chosen = chooser.choose(source.absolute())
     file, backup = chosen.path, chosen.backup
     name, host = _find_only_server(chosen)
@@ -239,6 +240,10 @@ def _require_replaceable(directory: Path) -> None:
         locks = SYSTEM_DATA_DIR / LOCK_NAME, *directory.glob(f"data/*/{LOCK_NAME}")
         if any(is_locked(lock) for lock in locks if os.access(lock, os.W_OK)):
             raise  # The server is running, and may have a license.
+        for path in list_configuration_files(directory):
+            with suppress(SettingsError):
+                if len(load_settings(path, {}).servers) > 1:
+                    raise CommandError(_SEVERAL_SERVERS) from None
         return
     if len(servers) > 1:
         raise CommandError(_SEVERAL_SERVERS)

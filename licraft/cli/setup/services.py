@@ -100,7 +100,8 @@ class Service(ABC):
             if path.is_symlink() and content is None:  # It is masked.
                 continue
             old = (content or b"").decode(errors="replace")
-            if content is None or (self.is_fresh and not old.startswith(units.HEADER)):
+            is_foreign = self.is_fresh and not old.startswith(units.HEADER)
+            if content is None or is_foreign or units.is_damaged(old, text):
                 own_files.write_file(path, text.encode(), 0o644, is_own=False)
                 continue
             merged = units.update_paths(old, text)

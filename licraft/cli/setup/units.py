@@ -90,6 +90,12 @@ def is_unedited(content: bytes | None) -> bool:
     return any(text == HEADER + re.sub(r"\{\w+\}", "", unit) for unit in units)
 
 
+def is_damaged(old: str, unit: str) -> bool:
+    """Return whether a file has zeros, or is `unit` cut off before its last section."""
+    is_cut = unit.startswith(old) and len(old) <= unit.rindex("\n[")
+    return "\0" in old or (bool(old) and is_cut)  # To systemd, an empty file is a mask.
+
+
 def update_paths(edited: str, unit: str) -> str:
     """Give an edited unit the paths of a new one, in the lines that still have setup's form."""
     new = dict(re.findall(rf"(?m)^(\w+)=({_QUOTED_WORDS})$", unit))

@@ -167,10 +167,11 @@ def read_tree(directory):
 def preview(monkeypatch):
     """Return a function that runs a restore up to its question, and returns what it prints."""
 
-    def run(machine, source):
+    def run(machine, source, *options):
         monkeypatch.setattr(os, "environ", {"HOME": str(machine.home), "PATH": ""})
         before = read_tree(source)
-        printed = CliRunner().invoke(cli, ["setup", "--user", "--restore", str(source)]).output
+        command = ["setup", "--user", "--restore", str(source), *options]
+        printed = CliRunner().invoke(cli, command).output
         assert read_tree(source) == before
         return printed
 
@@ -259,6 +260,23 @@ def test_a_backup_is_skipped_if_a_server_would_not_start_with_it(prepare, previe
             path.write_bytes(content)
     assert wrong == []
     assert f"restoring {newest}," in preview(machine, newest.parent)
+
+
+@pytest.mark.gate
+def test_a_backup_without_its_vendor_key_is_chosen_if_the_key_is_given(prepare, preview, tmp_path):
+    machine, (*_, cold) = prepare("today", "cold", "reinstalled")
+    key = shutil.move(cold / "pool/vendor.pub", tmp_path / "given.pub")
+    assert f"restoring {cold}," in preview(machine, cold.parent, "--vendor-key", str(key))
+
+
+@pytest.mark.gate
+def test_a_typo_does_not_let_one_server_replace_several(prepare, preview):
+    machine, (*_, cold) = prepare("today", "cold", "reinstalled")
+    pool = Layout.in_home(machine.home).pool
+    assert CliRunner().invoke(cli, ["init", str(pool), "--servers", "3"]).exit_code == 0
+    with (pool / "beta.yaml").open("a") as file:
+        file.write("typo: 1\n")
+    assert "several servers" in preview(machine, cold)
 
 
 @pytest.mark.gate

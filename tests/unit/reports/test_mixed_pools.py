@@ -25,8 +25,8 @@ def make_log(seats, *, feature="cad", day=2, minute=0, is_site=False):
     ]
 
 
-def run(command, logs, tmp_path):
-    options = ["--from", "2026-11-01"]
+def run(command, logs, tmp_path, *more):
+    options = ["--from", "2026-11-01", *more]
     for number, log in enumerate(logs):
         lines = [json.dumps({**each, "server": "alpha"}, separators=",:").encode() for each in log]
         UsageFiles(tmp_path / str(number)).append(lines)
@@ -46,6 +46,7 @@ SOUTH = make_log(4, minute=1)
         pytest.param([NORTH, NORTH[1:], SOUTH], True, id="two servers and another pool"),
         pytest.param([NORTH, NORTH], False, id="two servers"),
         pytest.param([NORTH[:3], NORTH[1:]], False, id="a server that joined later"),
+        pytest.param([NORTH[::3], NORTH[1:3]], False, id="a copy that fills a gap"),
         pytest.param([NORTH, make_log(3, day=3)], False, id="an archive and its continuation"),
         pytest.param([NORTH, make_log(2, minute=1, is_site=True)], False, id="a site"),
         pytest.param([NORTH, make_log(4, minute=1, feature="sim")], False, id="other features"),
@@ -59,3 +60,8 @@ def test_only_logs_with_conflicting_licenses_are_refused(tmp_path, logs, is_refu
 
 def test_the_checkouts_of_two_pools_can_be_listed(tmp_path):
     assert run("checkouts", [NORTH, SOUTH], tmp_path).exit_code == 0
+
+
+def test_pools_that_overlap_only_after_the_period_are_not_refused(tmp_path):
+    logs = [make_log(3, day=1) + make_log(3, day=4), make_log(4, day=4, minute=1)]
+    assert run("usage", logs, tmp_path, "--to", "2026-11-02").exit_code == 0

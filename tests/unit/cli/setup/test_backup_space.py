@@ -9,6 +9,7 @@ from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
@@ -194,6 +195,24 @@ def test_a_full_disk_costs_neither_the_newest_good_backup_nor_other_files(machin
         machine.run()
     assert [path.exists() for path in (*own, foreign)] == [True, False, False, False, True]
     assert machine.list_alerts()
+
+
+def test_a_small_separate_disk_keeps_its_backups(machine):
+    machine.use_other_disk(80)
+    machine.disk_mb = 80
+    machine.set_log(1)
+    machine.run(days=30)
+    assert len(machine.list_ages()) == 30
+
+
+def test_a_failing_job_deletes_nothing_on_a_separate_disk_that_has_room(machine, monkeypatch):
+    machine.use_other_disk(130)
+    machine.set_log(10)
+    own = [write_sparse(machine.name(age), 10, OURS) for age in range(10)]
+    monkeypatch.setattr(daily, "run_command", Mock(side_effect=CommandError("the server is down")))
+    with pytest.raises(CommandError, match="down"):
+        machine.run()
+    assert all(path.exists() for path in own)
 
 
 def test_retention_by_age_spares_a_link(machine):

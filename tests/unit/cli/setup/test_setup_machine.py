@@ -215,3 +215,20 @@ def test_an_edited_unit_gets_the_new_program_unless_it_wraps_it():
     assert units.update_paths(f"{old}# mine\n", new) == f"{new}# mine\n"
     wrapped = new.replace("ExecStart=", 'ExecStart="/usr/bin/nice" ')
     assert units.update_paths(wrapped, new) == wrapped
+
+
+def test_a_damaged_unit_is_no_edit():
+    unit = units.render_user_server(["/opt/licraft", "run"])
+    found = [units.is_damaged(old, unit) for old in ("\0" * 99, unit[:99], "", f"{unit}# mine\n")]
+    assert found == [True, True, False, False]
+
+
+def test_what_was_opened_in_ufw_does_not_keep_firewalld_closed(layout, monkeypatch):
+    firewalld = Firewalld()
+    firewalld.zones = "internal\n  target: default\n  interfaces: eth0\n  ports: \n"
+    monkeypatch.setattr(firewall, "run_program", firewalld.run)
+    monkeypatch.setattr(firewall, "list_interfaces", lambda _: ["eth0"])
+    monkeypatch.setattr(Layout, "is_system", True)
+    change_record(layout, opened_port=7700, firewall_zones={"": True})
+    firewall.open_port(layout)
+    assert ("internal", True, "7700/tcp") in firewalld.rules
