@@ -13,9 +13,9 @@ from ipaddress import ip_address, ip_network
 from urllib.parse import quote, unquote_to_bytes, urlsplit
 from urllib.request import getproxies, getproxies_environment, proxy_bypass
 
+from licraft.util.conventions import DEFAULT_PROXY_PORT
+
 LOOPBACK = "localhost,127.0.0.1,::1"
-DEFAULT_PROXY_PORT = 80
-"""That of any `http://` URL. The C client has a copy."""
 _URL = re.compile(r"(?s)(?:(\w+)://)?(?:(.*)@)?([^/]*).*")
 """The login ends at the last `@`, so it may contain any character."""
 _ADDRESS = re.compile(r"(?:[\w.-]+|\[[\w.:]+\])(?::(\d{0,9}))?")

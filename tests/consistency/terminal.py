@@ -27,6 +27,7 @@ class Connection:
 
     urls, as_json = ("memory://pool",), False
     is_token_unverified = False
+    ca = known = None
 
     def __init__(self, peers=None, **requests):
         self.client = SimpleNamespace(**{"failovers": list} | requests)

@@ -14,7 +14,7 @@ from base64 import b64encode
 from urllib.parse import unquote_to_bytes
 
 from licraft.errors import InvalidRequest
-from licraft.util.outgoing_proxy import DEFAULT_PROXY_PORT
+from licraft.util.conventions import DEFAULT_PROXY_PORT
 from licraft.util.value_parsing import ServerUrl, parse_server_url
 
 _MAX_HEADER_BYTES = 64 * 1024

@@ -78,6 +78,8 @@ class Holding:
 class SeatMachine(RuleBasedStateMachine):
     """One client and three servers."""
 
+    has_proxy = False
+
     def __init__(self):
         super().__init__()
         self.loop = VirtualLoop()

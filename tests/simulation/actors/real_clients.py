@@ -89,6 +89,8 @@ class Seat(SeatsOfUse):
 class SimulatedTransport:
     """A replacement for the client's HTTP transport that uses the simulated network."""
 
+    has_proxy = False
+
     def __init__(self, name: str, network: Network, clock: ManualClock, heard: Callable[[], None]):
         self.name = name
         self.clock = clock

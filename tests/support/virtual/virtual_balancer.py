@@ -131,6 +131,7 @@ class VirtualBalancer:
 class _Transport:
     """One client's `Transport`. An idle connection is represented by the server that it reaches."""
 
+    has_proxy = False
     connect_timeout_s = 1.0
 
     def __init__(self, balancer: VirtualBalancer):

@@ -57,6 +57,7 @@ class Bench:
                 "quota_claimer",
                 "excess_terminator",
                 "expiry",
+                "duplicates",
             )
         )
         self.calls = HeartbeatCheckinHandler(**parts | rest)

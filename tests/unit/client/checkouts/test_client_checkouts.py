@@ -26,6 +26,7 @@ SERVERS = ServerList(1, [ServerEntry(f"s{i}", url, "follower", "up") for i, url 
 class Refusing:
     """A fake `Transport` in which every server refuses every checkout."""
 
+    has_proxy = False
     problem: Problem
     asked: list[tuple[float, str, str]] = field(default_factory=list)
 

@@ -225,6 +225,7 @@ class World:
 class Wire:
     """A fake `Transport` for one client."""
 
+    has_proxy = False
     connect_timeout_s = 1.0
 
     def __init__(self, world: World):
