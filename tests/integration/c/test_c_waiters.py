@@ -187,9 +187,13 @@ def test_server_of_the_kept_seat_is_asked_once_to_end_the_duplicate(pool, begin,
     alpha.plan(GRANT, Lose(), Lose())
     if is_older:
         beta.report_reply = unknown_field("keep")
+    pool.ttl = 9.0
     program = begin()
     assert program.do("checkout 0 cad") == program.do("checkout 1 sim") == "checkout 0"
     wait_for(lambda: beta.reports)
+    # Closing repeats a report whose response is still unread. It is read before the next heartbeat.
+    beats = len(beta.calls(BEAT))
+    wait_for(lambda: len(beta.calls(BEAT)) > beats)
     tokens = {each["feature"]: each["token"] for each in beta.granted.values()}
     program.close()
     (kept,), (returned,) = beta.reports, beta.calls(CHECKIN)
