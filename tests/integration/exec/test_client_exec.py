@@ -273,7 +273,8 @@ def test_signal_after_the_command_exited_is_ignored(pool):
     alpha = pool.members[0]
     released = Reply(200, {"released": [], "unknown": []}, after_s=1.0)
     alpha.plan(CHECKIN, released)
-    with job(pool, f"exec {EXEC} -- sh -c 'exit 3'") as process:
+    # A shorter job would reuse its connection, and repeat a checkin that is this slow.
+    with job(pool, f"exec {EXEC} -- sh -c 'sleep 1.1; exit 3'") as process:
         wait_for(lambda: alpha.calls(CHECKIN))
         process.send_signal(signal.SIGTERM)
         process.send_signal(signal.SIGINT)
