@@ -37,6 +37,7 @@ async def install(pool, *versions):
     return codes, f"4.random.{pool.key.public.fingerprint}"
 
 
+@pytest.mark.plain
 @pytest.mark.parametrize("versions", [("2",), ("1", "2")], ids=["from memory", "with a claim"])
 async def test_a_checkout_signs_the_code_that_it_was_admitted_under(versions, decoded):
     async with Company({}) as company:
@@ -46,6 +47,7 @@ async def test_a_checkout_signs_the_code_that_it_was_admitted_under(versions, de
         assert (seat.proof.code, decoded) == (codes[-1].code, {})
 
 
+@pytest.mark.plain
 async def test_all_steps_of_a_heartbeat_share_one_decoded_token(decoded):
     async with Company({}) as company:
         _, nonce = await install(company.parent, "2")

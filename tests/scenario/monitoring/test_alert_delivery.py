@@ -32,7 +32,7 @@ CAUSES = {}
 CHANNEL_FAILING = "notifications by ... are failing"
 TESTED_ELSEWHERE = (
     *("from this machine", "is unreachable from", "old ca.crt", "notification recipients"),
-    *("has a slow disk", "is out of service", "is almost full"),
+    *("has a slow disk", "is out of service", "is almost full", "are running out of space"),
     *("no contact since", "and then its users lose their seats", "refuses this site"),
     *("whether the lease has ended", "sites that may hold them", "restored or replaced"),
     *("no contact with the parent", "until its parent pool", "so checkouts are denied"),
