@@ -63,7 +63,7 @@ _THIS_BUILD = "this build"
 
 
 class Feature(NamedTuple):
-    """A feature with this many codes. `suffix` tells a control from its baseline."""
+    """A feature with this many codes. `suffix` distinguishes a control from its baseline."""
 
     codes: int
     is_displaced: bool = False

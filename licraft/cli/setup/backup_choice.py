@@ -71,7 +71,7 @@ def _read_candidate(path: Path) -> Candidate:
     except (LicraftError, OSError) as error:
         cause = str(error).partition(REPLACE_SERVER_ADVICE)[0].removesuffix(": restore it, or ")
         raise CommandError(f"{path} is damaged: {cause.rstrip(': ')}") from None
-    if not is_whole:  # After a crash, nothing tells a torn write from a truncated file.
+    if not is_whole:  # After a crash, a torn write looks like a truncated file.
         time = min(time, datetime.fromtimestamp(state.time_s, UTC))
         print_message(f"the journal in {path} has lost its end: it reaches {time:%F %T} UTC")
     files = back_up_directory(pool)[0]

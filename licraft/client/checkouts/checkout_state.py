@@ -135,7 +135,7 @@ class ServerProgress(Struct):
             self.phase = ServerPhase.SILENT
 
     def end_silence(self, *, was_active: bool) -> bool:
-        """Note that the open request is over. Return whether the server was silent."""
+        """Note that the open request has ended. Return whether the server was silent."""
         if self.phase is not ServerPhase.SILENT:
             return False
         self.phase = ServerPhase.ACTIVE if was_active else ServerPhase.IDLE
@@ -146,7 +146,7 @@ class ServerProgress(Struct):
         self.phase = ServerPhase.RENEWING
 
     def end_renewal(self) -> None:
-        """Note that the renewal is over, whatever its result."""
+        """Note that the renewal has ended, whatever its result."""
         if self.phase is ServerPhase.RENEWING:
             self.phase = ServerPhase.ACTIVE
 

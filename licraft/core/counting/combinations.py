@@ -248,7 +248,7 @@ class CombinationRoom:
         new = [each for each in sold if not history.was_sold_beside(self._feature, old, each)]
         changed = options.difference(*map(self._editions.of, new))
         for before, after in history.list_replacements_since(self._feature, old) if changed else ():
-            # An upgrade sells the options that it adds anew.
+            # The options that an upgrade adds count as newly sold.
             changed -= self._options_of(after) - self._options_of(before)
         if not changed:
             return changed, []

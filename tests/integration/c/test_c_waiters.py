@@ -238,7 +238,7 @@ def test_duplicate_is_checked_in_after_a_stall_of_over_a_minute(pool, begin):
     pool.ttl = 600.0
     alpha.always[HEALTH] = alpha.always[GRANT] = Hang()
     assert begin().do("checkout 0 cad") == "checkout 0"
-    time.sleep(70)
+    time.sleep(70)  # The stall outlasts a minute, when earlier clients gave up.
     alpha.always.clear()
     wait_for(lambda: alpha.calls(CHECKIN) and not alpha.granted)
 

@@ -118,7 +118,7 @@ class FastSession:
     def post(self, path: str, content: object, timeout_s: float) -> FastResponse | None:
         """Send `content` as JSON, exactly once.
 
-        It goes on a new connection, because an idle one may have been closed or dropped unnoticed.
+        It uses a new connection, because an idle one may have been closed or dropped unnoticed.
         """
         request = self._encode_request("POST", path, content)
         return self._send_on_new_connection(request, timeout_s, timeout_s) if request else None
