@@ -1,4 +1,4 @@
-"""A key's terms, as a pure function of its orders, refunds and cancellations.
+"""A key's terms, as a pure function of its orders, facts, refunds and cancellations.
 
 Events count in the order of their times, so it does not matter when or how often they arrive.
 """
@@ -10,7 +10,7 @@ from dataclasses import replace
 from datetime import date
 from typing import NamedTuple
 
-from licraft.activation.store import Event, Order, Sale
+from licraft.activation.store import FACT, Event, Order, Sale
 from licraft.util.value_parsing import parse_end_date
 
 FIRST_ORDER, RENEWAL, CANCELLATION = "first order", "renewal", "cancellation"
@@ -31,7 +31,7 @@ class Terms(NamedTuple):
 
 def compute_terms(events: list[Event]) -> Terms:
     """Return what a key allows after these events. Raises ValueError for a bad `expires`."""
-    events = sorted(events, key=lambda each: (each.kind != FIRST_ORDER, each.time_ms, each.name))
+    events = _sort_events(events)
     recovery = next((each for each in reversed(events) if each.kind == RECOVERY), None)
     known = [each for each in events if each.kind != RECOVERY]
     if recovery is None or _is_explained(recovery, known):
@@ -39,7 +39,28 @@ def compute_terms(events: list[Event]) -> Terms:
     return _apply_events([each for each in events if each.kind != RECOVERY or each is recovery])
 
 
+def _sort_events(events: list[Event]) -> list[Event]:
+    """No renewal precedes the first order. In a tie, a fact follows orders and lesser facts."""
+    start_ms = min((each.time_ms for each in _select_payments(events)), default=0)
+
+    def rank(event: Event) -> tuple[int, int, str, int, str]:
+        if event.kind == FACT:
+            return event.time_ms, 2, event.expires, event.machines, event.product
+        if event.kind == FIRST_ORDER:
+            return start_ms, 0, "", 0, ""
+        return event.time_ms, 1, event.name, 0, ""
+
+    return sorted(events, key=rank)
+
+
+def _select_payments(events: list[Event]) -> list[Event]:
+    return [each for each in events if each.kind not in (FACT, CANCELLATION)]
+
+
 def _apply_events(events: list[Event]) -> Terms:
+    orders = _select_payments(events)
+    days = {(_find_last_day(each, 0), each.is_refunded) for each in orders if each.expires}
+    refunded_days = {day for day, _ in days if (day, False) not in days}
     product, machines = "", 1
     last_day = first_last_day = recovered_day = 0
     paid_ms = canceled_ms = -1
@@ -52,7 +73,13 @@ def _apply_events(events: list[Event]) -> Terms:
             first_last_day = _find_last_day(event, 0)
         if not event.is_refunded or event.kind == FIRST_ORDER:
             product, machines = event.product or product, event.machines or machines
-        if event.is_refunded:
+        if event.kind == FACT and event.expires:
+            day = _find_last_day(event, 0)
+            first_last_day = first_last_day or day
+            if day not in refunded_days:  # Otherwise, it only restates a refunded payment.
+                last_day, recovered_day = day, 0
+                paid_ms = max(paid_ms, event.time_ms - 1)  # A cancellation wins a tie.
+        if event.is_refunded or event.kind == FACT:
             continue
         paid_ms = max(paid_ms, event.time_ms)
         if event.kind == RECOVERY:
@@ -62,13 +89,15 @@ def _apply_events(events: list[Event]) -> Terms:
         else:
             # An order without a time may be a repeat of one that the recovery includes.
             current = max(last_day, recovered_day) if event.is_timed else last_day
-            last_day = _find_last_day(event, current)
+            last_day = _find_last_day(event, 0 if event.kind == FIRST_ORDER else current)
             if event.is_shop:
                 last_day = max(last_day, current)
             elif last_day == _find_last_day(replace(event, day=1), 0):  # The vendor set a date.
                 recovered_day = 0
     last_day = max(last_day, recovered_day)
-    is_canceled = canceled_ms > paid_ms or not last_day
+    # A refund of the first order undoes the sale, and only another order can outlast that.
+    is_undone = any(e.kind == FIRST_ORDER for e in orders) and all(e.is_refunded for e in orders)
+    is_canceled = canceled_ms > paid_ms or not last_day or is_undone
     return Terms(product, machines, (last_day or first_last_day) % _NO_END, is_canceled)
 
 

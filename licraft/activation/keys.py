@@ -33,7 +33,16 @@ _TERMS = struct.Struct("!12sIIH4s")
 
 def derive_key(directory: ServiceDirectory, order: str) -> str:
     """Return the activation key of a first order, such as `EH2Q8-0KN4T-...`."""
-    return "-".join(encode_groups(directory.derive("key", order.encode())[:_KEY_BYTES]).split())
+    return _format_key(directory.derive("key", order.encode()))
+
+
+def derive_next_key(directory: ServiceDirectory, sale: bytes) -> str:
+    """Return the key that replaces the one with this sale ID."""
+    return _format_key(directory.derive("replacement", sale))
+
+
+def _format_key(data: bytes) -> str:
+    return "-".join(encode_groups(data[:_KEY_BYTES]).split())
 
 
 def identify_sale(pasted: str) -> bytes:

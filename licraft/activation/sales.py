@@ -1,4 +1,4 @@
-"""What the vendor and its shop do: selling, renewing, canceling and refunding keys."""
+"""What the vendor and its shop do: selling, renewing, canceling, refunding and replacing keys."""
 
 from __future__ import annotations
 
@@ -10,8 +10,9 @@ from typing import Any
 from licraft.activation import history
 from licraft.activation.directory import ServiceDirectory
 from licraft.activation.history import CANCELLATION, FIRST_ORDER, NEVER, RENEWAL
-from licraft.activation.keys import derive_key, identify_sale
-from licraft.activation.store import Activation, Event, Order, Sale, Store
+from licraft.activation.keys import derive_key, derive_next_key, identify_sale
+from licraft.activation.replacements import MAX_REPLACEMENTS, replace_key
+from licraft.activation.store import FACT, Activation, Event, Order, Sale, Store
 from licraft.errors import LicenseError, TextError
 from licraft.util.clock import format_timestamp
 
@@ -42,8 +43,8 @@ class OrderTerms:
 class SalesDesk:
     """The vendor's changes to the database. All methods raise LicenseError.
 
-    A shop's requests may be late or repeated. They never shorten a key, and may give the time of
-    their event in `time_ms`.
+    A shop's requests may be late or repeated. Its orders never shorten a key. It may give the time
+    of an event in `time_ms`.
     """
 
     def __init__(
@@ -57,8 +58,7 @@ class SalesDesk:
 
     def sell(self, name: str, terms: OrderTerms, time_ms: int | None = None) -> Sale:
         """Record an order, and return its sale. Repeating an order changes nothing."""
-        if not (0 < len(name) <= _MAX_ORDER_CHARS and name.isprintable() and name == name.strip()):
-            raise LicenseError(f"ORDER must be 1 to {_MAX_ORDER_CHARS} printable characters")
+        _check_order_name(name)
         with self._store.transaction():
             if order := self._store.find_order(name):
                 if order.terms != str(terms):
@@ -67,17 +67,12 @@ class SalesDesk:
                         f"its key, sell a new order with --renews {name}"
                     )
                 return self.find_sale(name)
-            if terms.renews:
-                sale = self.find_sale(terms.renews)
-            else:
-                id = identify_sale(derive_key(self._directory, name))
-                sale = self._store.find_sale(id) or Sale(id, "", "", 1, 0, False, 0)
-                sale.name = name
+            sale = self.find_sale(terms.renews) if terms.renews else self._open_sale(name)
             events = self._load_history(sale) if sale.product else []
             event = self._build_event(
                 sale, RENEWAL if terms.renews else FIRST_ORDER, name, events, time_ms
             )
-            event.product = self._choose_product(sale, terms)
+            event.product = self._choose_product(sale, terms.product, bool(terms.renews))
             event.machines = terms.machines or 0
             event.expires = terms.expires or ("" if terms.renews else NEVER)
             self._check_expires(event)
@@ -85,10 +80,33 @@ class SalesDesk:
             self._record(sale, events, event)
             return sale
 
-    def _choose_product(self, sale: Sale, terms: OrderTerms) -> str:
-        if terms.renews and not terms.product:
+    def state_terms(self, name: str, terms: OrderTerms, time_ms: int) -> Sale:
+        """Record a fact: a key's terms as of some time. One with a last day may begin a sale.
+
+        `terms.expires` is an ISO date or `never`.
+        """
+        _check_order_name(name)
+        self._check_time(time_ms)
+        with self._store.transaction():
+            sale = self._open_sale(name) if terms.expires else self.find_sale(name)
+            events = self._load_history(sale) if sale.product else []
+            product = self._choose_product(sale, terms.product, bool(sale.product))
+            given = (product, terms.machines or 0, terms.expires or "")
+            fact = Event(sale.id, FACT, name, time_ms, True, 1, *given, is_shop=True)
+            if any(given) and fact not in events:
+                self._record(sale, events, fact)
+            return sale
+
+    def _open_sale(self, name: str) -> Sale:
+        """Return the sale of an order, or an unsaved one without a product."""
+        with suppress(OrderConflict):
+            return self.find_sale(name)
+        return Sale(identify_sale(derive_key(self._directory, name)), name, "", 1, 0, False, 0)
+
+    def _choose_product(self, sale: Sale, product: str | None, is_optional: bool) -> str:
+        if is_optional and not product:
             return ""
-        product = terms.product or sale.product
+        product = product or sale.product
         if not product:
             products = list(self._directory.read_products())
             if len(products) > 1:
@@ -109,7 +127,7 @@ class SalesDesk:
     def cancel(self, name: str, time_ms: int | None = None) -> Sale:
         """End a key. Its machines keep their places, in case a later order revives it."""
         with self._store.transaction():
-            sale = self.find_sale(name) if self._is_shop else self.search(name)
+            sale = self._find_target(name)
             events = self._load_history(sale)
             order = name if self._is_shop else ""  # The vendor may have given the key itself.
             if not (self._is_shop and _is_repeated_cancellation(events, order, time_ms)):
@@ -117,19 +135,57 @@ class SalesDesk:
                 self._record(sale, events, event)
             return sale
 
-    def refund(self, name: str) -> Sale:
-        """Undo one order, so that its key has the terms of its other orders. Idempotent."""
+    def refund(self, name: str, time_ms: int | None = None, *, is_reversal: bool = False) -> Sale:
+        """Undo one order, so that its key has the terms of its other orders, or restore it.
+
+        The latest of an order's refunds and reversals applies, and in a tie, the reversal.
+        """
+        self._check_time(time_ms)
         with self._store.transaction():
             sale = self.find_sale(name)
             events = self._load_history(sale)
             order = next((each for each in _select_orders(events) if each.name == name), None)
             if order is None:
-                raise OrderConflict(f"the order {name} was lost in a restore: sell it again first")
-            if not order.is_refunded:
-                events.remove(order)
-                order.is_refunded = True
-                self._record(sale, events, order)
+                raise OrderConflict(
+                    f"the order {name} has not arrived, or was lost in a restore: "
+                    "sell it again first"
+                )
+            latest_ms = self._store.read_refund_time_ms(name)
+            if time_ms is None:
+                # A shop's refund may have arrived long after it happened, and after its reversal.
+                is_undated = self._is_shop and not is_reversal
+                time_ms = max(latest_ms + 1, 0 if is_undated else self._now_s * 1000)
+            if time_ms > latest_ms or (time_ms == latest_ms and is_reversal):
+                self._store.save_refund_time(name, time_ms)
+                if order.is_refunded == is_reversal:
+                    events.remove(order)
+                    order.is_refunded = not is_reversal
+                    self._record(sale, events, order)
             return sale
+
+    def replace(self, name: str, replacement: str = "") -> Sale:
+        """Give a sale a new key, and end the old one for good.
+
+        Repeating a named replacement changes nothing. Nor does the first request after one was
+        recovered from a ticket, because that is its repeat after a restore.
+        """
+        with self._store.transaction():
+            sale = self._find_target(name)
+            earlier = self._store.list_replacements(sale.id)
+            if replacement and any(each.name == replacement for each in earlier):
+                return sale
+            if recovered := next((each for each in earlier if each.name is None), None):
+                recovered.name = replacement
+                self._store.save(recovered)
+                return sale
+            if len(earlier) >= MAX_REPLACEMENTS:
+                raise LicenseError("this key was replaced too often: sell a new one")
+            return replace_key(self._directory, self._store, sale, replacement, self._now_s)
+
+    def _check_time(self, time_ms: int | None) -> None:
+        """A time in the future would outrank later events."""
+        if time_ms is not None and time_ms > (self._now_s + _MAX_CLOCK_SKEW_S) * 1000:
+            raise LicenseError("time is in the future: give the time when the event happened")
 
     def _build_event(
         self, sale: Sale, kind: str, name: str, events: list[Event], time_ms: int | None
@@ -137,10 +193,9 @@ class SalesDesk:
         event = Event(
             sale.id, kind, name, 0, time_ms is not None, self._today, is_shop=self._is_shop
         )
+        self._check_time(time_ms)
         if time_ms is None:
             event.time_ms = history.find_next_time_ms(events, self._now_s)
-        elif time_ms > (self._now_s + _MAX_CLOCK_SKEW_S) * 1000:  # It would outrank later events.
-            raise LicenseError("time is in the future: give the time when the event happened")
         else:
             event.time_ms, event.day = time_ms, _find_day(min(time_ms // 1000, self._now_s))
         return event
@@ -184,13 +239,16 @@ class SalesDesk:
             self._store.save(each)
 
     def find_sale(self, name: str) -> Sale:
-        """Return the sale of an order, also if it was recovered from a ticket without its order."""
+        """Return the sale of an order, also if only a fact or a ticket has made the sale."""
         order = self._store.find_order(name)
         id = order.sale if order else identify_sale(derive_key(self._directory, name))
-        if (sale := self._store.find_sale(id)) is None:
+        if (sale := self._store.find_current_sale(id)) is None:
             raise OrderConflict(f"there is no order {name}")
         sale.name = sale.name if order else name
         return sale
+
+    def _find_target(self, text: str) -> Sale:
+        return self.find_sale(text) if self._is_shop else self.search(text)
 
     def search(self, text: str) -> Sale:
         """Return the sale of an order, or of a key as someone has pasted it."""
@@ -203,6 +261,8 @@ class SalesDesk:
             raise LicenseError(f"there is no order {text[:_MAX_ORDER_CHARS]}{hint}") from None
         if sale is None:
             raise LicenseError("this key was not sold here: check --dir, or repeat its order")
+        if self._store.find_replacement(sale.id):  # A command must not hit its successor unawares.
+            raise LicenseError(f"this key was replaced: give its order {sale.name}".rstrip())
         return sale
 
     def describe(self, sale: Sale) -> dict[str, Any]:
@@ -228,19 +288,28 @@ class SalesDesk:
         """Return the JSON fields of a single sale, with its key, orders and refusals."""
         refunded = {each.name for each in self._store.list_events(sale.id) if each.is_refunded}
         refusals = self._store.list_refusals(sale.id)
+        key = derive_key(self._directory, sale.name) if sale.name else None
+        if replacements := self._store.list_replacements(sale.id):
+            key = derive_next_key(self._directory, replacements[-1].old)
         return {
-            "key": derive_key(self._directory, sale.name) if sale.name else None,
+            "key": key,
             **self.describe(sale),
             "orders": [
                 {"order": each.name, "terms": each.terms, "refunded": each.name in refunded}
                 for each in self._store.list_orders(sale.id)
             ],
+            "replaced": len(replacements),
             "refused": refusals[-1].number if refusals else 0,
             "refusals": [
                 {"time": format_timestamp(each.time_s), "host": each.host, "reason": each.reason}
                 for each in refusals
             ],
         }
+
+
+def _check_order_name(name: str) -> None:
+    if not (0 < len(name) <= _MAX_ORDER_CHARS and name.isprintable() and name == name.strip()):
+        raise LicenseError(f"ORDER must be 1 to {_MAX_ORDER_CHARS} printable characters")
 
 
 def _compute_terms(events: list[Event], newest: Event) -> history.Terms:

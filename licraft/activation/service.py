@@ -11,10 +11,14 @@ from licraft.activation.directory import ServiceDirectory, read_grace_days
 from licraft.activation.history import CANCELLATION
 from licraft.activation.keys import identify_sale, read_ticket_secret, write_ticket_secret
 from licraft.activation.machines import Requester
+from licraft.activation.replacements import (
+    generate_activation_id,
+    is_replacement_lost,
+    recover_replacements,
+)
 from licraft.activation.store import Activation, Sale, Store
 from licraft.core.licenses.license import LicenseCode
 from licraft.errors import LicenseError, TextError
-from licraft.offline.text_exchange import generate_offline_id
 from licraft.offline.ticket import Ticket, TicketPeriod, sign_ticket
 from licraft.schema.offline import ActivationRenewal, ActivationRequest, OfflineSeat
 from licraft.schema.problems import PROBLEM_TYPE, Problem
@@ -31,6 +35,7 @@ _YEAR_S = 365 * _DAY_S
 _EPOCH = date(1970, 1, 1).toordinal()
 _ALARM_S = 30 * _DAY_S
 _MAX_NAMED_HOSTS = 3
+_REPLACED = "was replaced: enter the new key, or ask the vendor for it"
 
 
 class Refusal(Exception):
@@ -85,7 +90,7 @@ class ActivationService:
             raise
 
     def _build_activation(self, sale: Sale, traits: list[str], id: str = "") -> Activation:
-        id = id or generate_offline_id() + generate_offline_id()
+        id = id or generate_activation_id(self.store, sale)
         return Activation(id, sale.id, " ".join(traits), "", int(self.wall()))
 
     def _settle_moves(self, sale: Sale, machine: Requester) -> None:
@@ -110,9 +115,12 @@ class ActivationService:
         machine = Requester(request)
         ticketed = self._authenticate(id, request.key)
         sale, activation = self.store.find_sale(ticketed.id), self.store.find_activation(id)
-        if not (sale and activation) or sale.changed_s < ticketed.changed_s:
+        if self.store.find_replacement(ticketed.id):
+            raise Refusal(409, "removed", f"this machine's activation key {_REPLACED}")
+        is_lost = is_replacement_lost(self.store, id, ticketed)
+        if is_lost or not (sale and activation) or sale.changed_s < ticketed.changed_s:
             with self.store.transaction():  # The ticket is newer than a restored backup.
-                sale = self._recover_sale(ticketed)
+                sale = self._recover_sale(id, ticketed)
                 if (activation := self.store.find_activation(id)) is None:
                     activation = self._build_activation(sale, machine.traits, id)
                     machine.update(activation, activation.since_s)
@@ -168,6 +176,8 @@ class ActivationService:
         return len(others) >= sale.machines and not machine.match(active[-1])
 
     def _describe_end(self, sale: Sale) -> str:
+        if self.store.find_replacement(sale.id):
+            return _REPLACED
         events = self.store.list_events(sale.id)
         is_refund = any(e.is_refunded for e in events) and all(
             e.kind != CANCELLATION for e in events
@@ -178,7 +188,9 @@ class ActivationService:
         """Release the machine that has a ticket's secret. Idempotent."""
         ticketed = self._authenticate(id, secret)
         with self.store.transaction():
-            sale = self._recover_sale(ticketed)
+            if self.store.find_replacement(ticketed.id):
+                return
+            sale = self._recover_sale(id, ticketed)
             self._move(sale, self.store.find_activation(id) or self._build_activation(sale, [], id))
 
     def release(self, sale: Sale, id: str) -> None:
@@ -213,6 +225,8 @@ class ActivationService:
             raise Refusal(400, "invalid_request", detail) from None
         if sale is None:
             raise Refusal(403, "not_licensed", "this activation key is unknown: contact the vendor")
+        if self.store.find_replacement(sale.id):
+            raise Refusal(403, "not_licensed", f"this activation key {_REPLACED}")
         return sale
 
     def _authenticate(self, id: str, secret: str) -> Sale:
@@ -222,8 +236,10 @@ class ActivationService:
             raise Refusal(404, "not_found", "this service did not issue this activation")
         return ticketed
 
-    def _recover_sale(self, ticketed: Sale) -> Sale:
+    def _recover_sale(self, activation: str, ticketed: Sale) -> Sale:
         """Return a ticket's current sale, after recovering what a restore has undone."""
+        if ticketed.product:
+            recover_replacements(self.directory, self.store, activation, ticketed, int(self.wall()))
         sale = self.store.find_sale(ticketed.id)
         if sale is None or sale.changed_s < ticketed.changed_s:
             if not ticketed.product:

@@ -1,4 +1,4 @@
-"""The HTTP routes with which a shop sells, renews, cancels and refunds keys."""
+"""The HTTP routes with which a shop sells, changes, replaces and reads keys."""
 
 from __future__ import annotations
 
@@ -12,39 +12,71 @@ from typing import Annotated, Any
 
 from msgspec import Meta, Struct
 
+from licraft.activation.history import NEVER
 from licraft.activation.sales import MAX_MACHINES, OrderConflict, OrderTerms, SalesDesk
 from licraft.activation.service import ActivationService, Refusal
 from licraft.activation.store import Store
 from licraft.errors import LicenseError
+from licraft.util.value_parsing import parse_date
 
 _TOKEN_SETTING = "shop_token_sha256"
 _FIRST_MILLISECONDS = 1e11
 """As seconds, this is in the year 5138, and as milliseconds, in 1973."""
 _Text = Annotated[str, Meta(min_length=1, max_length=128)]
+_Machines = Annotated[int, Meta(ge=1, le=MAX_MACHINES)]
 
 
-class RefundRequest(Struct, forbid_unknown_fields=True):
-    """`POST /v1/refunds`. A misspelled field is an error, as it could give away a lifetime key."""
+class ShopRequest(Struct, forbid_unknown_fields=True):
+    """A misspelled field is an error, as it could give away a lifetime key."""
 
     order: _Text | int
 
 
-class CancellationRequest(RefundRequest):
+class RefundRequest(ShopRequest):
+    """`POST /v1/refunds`."""
+
+    time: _Text | float | None = None
+
+
+class ReversalRequest(RefundRequest):
+    """`POST /v1/refund-reversals`."""
+
+
+class CancellationRequest(ShopRequest):
     """`POST /v1/cancellations`."""
 
     time: _Text | float | None = None
 
 
-class OrderRequest(CancellationRequest):
+class OrderRequest(ShopRequest):
     """`POST /v1/orders`."""
 
+    time: _Text | float | None = None
     renews: _Text | int | None = None
     product: _Text | None = None
-    machines: Annotated[int, Meta(ge=1, le=MAX_MACHINES)] | None = None
+    machines: _Machines | None = None
     expires: _Text | float | None = None
 
 
-ROUTES: dict[str, type[RefundRequest]] = {
+class TermsRequest(ShopRequest):
+    """`POST /v1/terms`."""
+
+    time: _Text | float
+    product: _Text | None = None
+    machines: _Machines | None = None
+    expires: _Text | float | None = None
+
+
+class ReplacementRequest(ShopRequest):
+    """`POST /v1/replacements`."""
+
+    replacement: _Text | int
+
+
+ROUTES: dict[str, type[ShopRequest]] = {
+    "/v1/terms": TermsRequest,
+    "/v1/refund-reversals": ReversalRequest,
+    "/v1/replacements": ReplacementRequest,
     "/v1/orders": OrderRequest,
     "/v1/cancellations": CancellationRequest,
     "/v1/refunds": RefundRequest,
@@ -75,7 +107,16 @@ def authorize(store: Store, authorization: str) -> None:
         raise Refusal(401, "not_authorized", detail)
 
 
-def handle(service: ActivationService, request: RefundRequest) -> dict[str, Any]:
+def read_sale(service: ActivationService, order: str) -> dict[str, Any]:
+    """Describe the key of an order, for an authorized request. Raises Refusal."""
+    desk = SalesDesk(service.directory, service.store, int(service.wall()), is_shop=True)
+    try:
+        return desk.describe_fully(desk.find_sale(order))
+    except OrderConflict:
+        raise Refusal(404, "not_found", "there is no such order") from None
+
+
+def handle(service: ActivationService, request: ShopRequest) -> dict[str, Any]:
     """Carry out an authorized request, and describe its key. Raises Refusal."""
     desk = SalesDesk(service.directory, service.store, int(service.wall()), is_shop=True)
     order = str(request.order)
@@ -85,10 +126,20 @@ def handle(service: ActivationService, request: RefundRequest) -> dict[str, Any]
             expires = None if request.expires is None else _parse_expires(request.expires)
             terms = OrderTerms(request.product, request.machines, expires, renews)
             sale = desk.sell(order, terms, _parse_time_ms(request.time))
+        elif isinstance(request, TermsRequest):
+            expires = None if request.expires is None else _parse_last_day(request.expires)
+            time_ms = _parse_time_ms(request.time)
+            assert time_ms is not None
+            terms = OrderTerms(request.product, request.machines, expires)
+            sale = desk.state_terms(order, terms, time_ms)
+        elif isinstance(request, ReplacementRequest):
+            sale = desk.replace(order, str(request.replacement))
         elif isinstance(request, CancellationRequest):
             sale = desk.cancel(order, _parse_time_ms(request.time))
         else:
-            sale = desk.refund(order)
+            assert isinstance(request, RefundRequest)
+            is_reversal = isinstance(request, ReversalRequest)
+            sale = desk.refund(order, _parse_time_ms(request.time), is_reversal=is_reversal)
     except LicenseError as error:
         detail = re.sub(r"(?<= )--(?=[a-z])|^--", "", str(error))  # Fields have no dashes.
         status = 409 if isinstance(error, OrderConflict) else 400
@@ -106,6 +157,16 @@ def _parse_expires(value: str | float) -> str:
             f"expires is in {moment.year}: give a date, a length such as 30d, or never"
         )
     return str(moment.date())
+
+
+def _parse_last_day(value: str | float) -> str:
+    """Return an ISO date or `never`. A fact has no day from which a length could count."""
+    if str(value).strip().lower() == NEVER:
+        return NEVER
+    with suppress(ValueError, LicenseError):
+        if (day := parse_date(_parse_expires(value))).year >= 2000:
+            return str(day)
+    raise LicenseError(f"expires {value}: expected a date or a timestamp after 1999, or never")
 
 
 def _parse_time_ms(value: str | float | None) -> int | None:

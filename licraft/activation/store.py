@@ -1,7 +1,8 @@
 """The SQLite database of sold keys and activated machines. It contains no key.
 
 Release 1.0 reads every column of `sales`, `orders` and `activations`, and may use the database at
-the same time. Later facts are therefore in tables of their own.
+the same time. Release 1.1 also interprets every row of `events`. Later data is therefore in tables
+of its own.
 """
 
 from __future__ import annotations
@@ -22,6 +23,8 @@ _BUSY_TIMEOUT_S = 10.0
 _RETRY_S = 0.02
 _KEPT_REFUSALS = 5
 _FAILURE_MEMORY_S = 300
+FACT = "fact"
+"""The kind of event with which a shop states a key's terms as of some time."""
 _SCHEMA = """
 PRAGMA journal_mode = WAL;
 PRAGMA synchronous = FULL;
@@ -42,6 +45,16 @@ CREATE TABLE IF NOT EXISTS events (
     sale BLOB, kind TEXT, name TEXT, time_ms INTEGER, is_timed INTEGER, day INTEGER, product TEXT,
     machines INTEGER, expires TEXT, is_shop INTEGER, is_refunded INTEGER,
     PRIMARY KEY (sale, kind, name, time_ms)) WITHOUT ROWID;
+CREATE TABLE IF NOT EXISTS facts (
+    sale BLOB, name TEXT, time_ms INTEGER, product TEXT, machines INTEGER, expires TEXT,
+    PRIMARY KEY (sale, name, time_ms, product, machines, expires)) WITHOUT ROWID;
+CREATE TABLE IF NOT EXISTS refund_times (name TEXT PRIMARY KEY, time_ms INTEGER) WITHOUT ROWID;
+CREATE TABLE IF NOT EXISTS replacements (
+    old BLOB PRIMARY KEY, new BLOB UNIQUE, name TEXT) WITHOUT ROWID;
+-- Releases 1.0 and 1.1 know nothing of replacements, but run this trigger too.
+CREATE TRIGGER IF NOT EXISTS keep_replaced_keys_ended BEFORE INSERT ON sales
+    WHEN NOT NEW.is_canceled AND NEW.id IN (SELECT old FROM replacements)
+    BEGIN SELECT RAISE(ABORT, 'this key was replaced: use licraft 1.2 or later'); END;
 CREATE TABLE IF NOT EXISTS refusals (
     sale BLOB, number INTEGER, time_s INTEGER, host TEXT, reason TEXT,
     PRIMARY KEY (sale, number)) WITHOUT ROWID;
@@ -129,7 +142,23 @@ class RefusedRequest:
     reason: str
 
 
-_TABLES = {Sale: "sales", Order: "orders", Activation: "activations", Event: "events"}
+@dataclass(slots=True)
+class Replacement:
+    """A sale's move from the ID of one key to that of the next."""
+
+    old: bytes
+    new: bytes
+    name: str | None
+    """The shop's name for it, "" if the vendor made it, or None if it was recovered."""
+
+
+_TABLES = {
+    Sale: "sales",
+    Order: "orders",
+    Activation: "activations",
+    Event: "events",
+    Replacement: "replacements",
+}
 
 
 class Store:
@@ -188,8 +217,12 @@ class Store:
             return self.path.exists() and time.monotonic() >= self._failing_until_s
         return False
 
-    def save(self, row: Sale | Order | Activation | Event) -> None:
+    def save(self, row: Sale | Order | Activation | Event | Replacement) -> None:
         """Insert or replace a row."""
+        if isinstance(row, Event) and row.kind == FACT:
+            terms = [row.product, row.machines, row.expires]
+            self._insert("facts", [row.sale, row.name, row.time_ms, *terms])
+            return
         values = [getattr(row, name) for name in row.__slots__]
         if isinstance(row, Activation):
             self._insert("machines", [row.id, *values[-3:]])
@@ -199,6 +232,38 @@ class Store:
     def _insert(self, table: str, values: list[object]) -> None:
         places = ", ".join("?" * len(values))
         self._db.execute(f"INSERT OR REPLACE INTO {table} VALUES ({places})", values)
+
+    def move_sale(self, replacement: Replacement, now_s: int) -> None:
+        """Give a sale's orders and history to its new key, and end the old key's activations."""
+        self.save(replacement)
+        for table in ("orders", "events", "facts"):
+            query = f"UPDATE OR REPLACE {table} SET sale = ? WHERE sale = ?"
+            self._db.execute(query, (replacement.new, replacement.old))
+        query = "UPDATE activations SET ended_s = ? WHERE sale = ? AND ended_s = 0"
+        self._db.execute(query, (now_s, replacement.old))
+
+    def find_replacement(self, old: bytes) -> Replacement | None:
+        """Return the replacement that has ended the key with this sale ID, if there is one."""
+        row = self._db.execute("SELECT * FROM replacements WHERE old = ?", (old,)).fetchone()
+        return Replacement(*row) if row else None
+
+    def list_replacements(self, sale: bytes) -> list[Replacement]:
+        """Return the replacements that have led to the key with this sale ID, oldest first."""
+        found: list[Replacement] = []
+        query = "SELECT * FROM replacements WHERE new = ?"
+        while row := self._db.execute(query, (found[-1].old if found else sale,)).fetchone():
+            found.append(Replacement(*row))
+        return found[::-1]
+
+    def read_refund_time_ms(self, order: str) -> int:
+        """Return the time of an order's latest refund or reversal, or -1 if none is known."""
+        query = "SELECT time_ms FROM refund_times WHERE name = ?"
+        row = self._db.execute(query, (order,)).fetchone()
+        return int(row[0]) if row else -1
+
+    def save_refund_time(self, order: str, time_ms: int) -> None:
+        """Record the time of an order's latest refund or reversal."""
+        self._insert("refund_times", [order, time_ms])
 
     def record_renewal(self, row: Activation) -> None:
         """Save a machine's name, ID and time of renewal, if that is possible at once."""
@@ -242,25 +307,35 @@ class Store:
         row = self._db.execute("SELECT * FROM sales WHERE id = ?", (id,)).fetchone()
         return Sale(*row) if row else None
 
+    def find_current_sale(self, id: bytes) -> Sale | None:
+        """Return the sale that has or once had this ID, if there is one."""
+        while replacement := self.find_replacement(id):
+            id = replacement.new
+        return self.find_sale(id)
+
     def find_order(self, name: str) -> Order | None:
         """Return the order with this name, if there is one."""
         row = self._db.execute("SELECT * FROM orders WHERE name = ?", (name,)).fetchone()
         return Order(*row) if row else None
 
     def list_sales(self) -> list[Sale]:
-        """Return all sales, by name."""
-        return [Sale(*row) for row in self._db.execute("SELECT * FROM sales ORDER BY name")]
+        """Return all sales, by name, without the rows of replaced keys."""
+        query = "SELECT * FROM sales WHERE id NOT IN (SELECT old FROM replacements) ORDER BY name"
+        return [Sale(*row) for row in self._db.execute(query)]
 
     def sample_sales(self) -> list[Sale]:
-        """Return the sales with a known first order that were changed first and last."""
-        query = "SELECT * FROM sales WHERE name != '' ORDER BY rowid {} LIMIT 1"
+        """Return the first and last changed of the sales whose name gives their key."""
+        query = (
+            "SELECT * FROM sales WHERE name != '' AND id NOT IN (SELECT new FROM replacements) "
+            "ORDER BY rowid {} LIMIT 1"
+        )
         return [
             Sale(*row) for end in ("ASC", "DESC") for row in self._db.execute(query.format(end))
         ]
 
     def is_sold(self, product: str) -> bool:
         """Return whether any key is for this product."""
-        query = "SELECT 1 FROM sales WHERE product = ? LIMIT 1"
+        query = "SELECT 1 FROM sales WHERE product = ? AND id NOT IN (SELECT old FROM replacements)"
         return bool(self._db.execute(query, (product,)).fetchone())
 
     def has_activations(self) -> bool:
@@ -275,7 +350,12 @@ class Store:
     def list_events(self, sale: bytes) -> list[Event]:
         """Return a sale's history, without what release 1.0 has done to it."""
         query = "SELECT * FROM events WHERE sale = ?"
-        return [Event(*row) for row in self._db.execute(query, (sale,))]
+        events = [Event(*row) for row in self._db.execute(query, (sale,))]
+        query = "SELECT name, time_ms, product, machines, expires FROM facts WHERE sale = ?"
+        return events + [
+            Event(sale, FACT, name, time_ms, True, 1, product, machines, expires, is_shop=True)
+            for name, time_ms, product, machines, expires in self._db.execute(query, (sale,))
+        ]
 
     def find_activation(self, id: str) -> Activation | None:
         """Return the current or ended activation with this ID, if there is one."""

@@ -10,7 +10,7 @@ from contextlib import closing, suppress
 from functools import partial
 from http import HTTPStatus
 from typing import TypeVar
-from urllib.parse import parse_qsl
+from urllib.parse import parse_qsl, unquote
 
 import h11
 import msgspec
@@ -34,6 +34,7 @@ _MAX_FORM_FIELDS = 16
 _TIMEOUT_S = 10.0
 _BACKLOG = 1024
 _TICKET_PATH = re.compile(r"/v1/offline/([a-z0-9]{1,64})/(renewal|return)")
+_ORDER_PATH = "/v1/orders/"
 _HEADERS = (
     (b"cache-control", b"no-store"),
     (b"connection", b"close"),
@@ -120,6 +121,10 @@ def _route(
     if method == "POST" and path in shop.ROUTES:
         shop.authorize(service.store, authorization)
         sale = shop.handle(service, _read(body, shop.ROUTES[path]))
+        return Response(200, msgspec.json.encode(sale))
+    if method == "GET" and path.startswith(_ORDER_PATH):
+        shop.authorize(service.store, authorization)
+        sale = shop.read_sale(service, unquote(path.removeprefix(_ORDER_PATH)))
         return Response(200, msgspec.json.encode(sale))
     if path == "/" and method in ("GET", "HEAD"):
         return _encode_page(200, page.render_key_form())
