@@ -9196,6 +9196,7 @@ struct offline_search {
     int has_activation;          /* one of those files is an activation */
     int is_service_down;         /* and its service could not be reached */
     int is_last_resort;          /* all other sources have failed */
+    int is_reconnecting;         /* the machine has just woken, so no rate limit applies */
     int has_seats;               /* the claim has got offline seats */
     char asked[REASONS_SIZE];    /* the IDs of the activations whose services were asked */
     double waited_s;             /* the duration of those requests */
@@ -9216,6 +9217,10 @@ struct offline_search {
 #define ASK_INTERVAL_S 15.0
 #define ASK_BURST_S 60.0
 #define HUNG_S 2.0
+/* One program asks for all. If it holds its lock for longer than this, it is stopped or hung. */
+#define RENEWAL_TURN_S (CHECKOUT_WAIT_S + 1)
+#define MAX_TURNS 2
+#define TURN_POLL_S 0.05
 
 static int post_to_service(struct session *owner, const char *url, const char *path,
                            const char *body, double timeout_s, char **ticket, licraft_error *why);
@@ -9329,7 +9334,8 @@ static void save_outcome(const struct client *client, const struct saved_seat *a
             !strcmp(saved.signed_text, asked->signed_text))
             note_failure(&saved, failure);
         if (cost_s > 0)
-            state->budget_s = min_of(find_budget_s(&saved) + cost_s, now_s + 2 * ASK_BURST_S);
+            state->budget_s = min_of(find_budget_s(&saved) + cost_s,
+                                     now_s + max_of(cost_s, ASK_BURST_S + ASK_INTERVAL_S));
         if (waited_s > 0 && is_wait_outdated(&saved))
             state->waited_s = 0, state->waited_since_s = now_s;
         state->waited_s += waited_s;
@@ -9341,27 +9347,79 @@ static void save_outcome(const struct client *client, const struct saved_seat *a
     free_saved(&saved);
 }
 
-/* Renew an activation for a checkout, within the limits. Returns whether it did, and otherwise
-   notes the failure in `saved`. The request is charged only afterward, so that programs that start
-   together are not denied while the others' requests are in flight. */
+static int is_rate_limited(const struct offline_search *search, const struct saved_seat *saved) {
+    return !search->is_reconnecting && find_budget_s(saved) > saved->moment.seen_s + ASK_BURST_S;
+}
+
+enum turn { MUST_ASK, WAS_RENEWED, HAS_FAILED };
+
+/* Return what another program has learned since `saved` was read, which gets its failure. */
+static enum turn read_outcome(const struct offline_search *search, const struct client *client,
+                              struct saved_seat *saved) {
+    struct saved_seat now;
+    enum turn turn = MUST_ASK;
+    if (!read_saved(client, saved->id, ".seat", &now)) return turn;
+    /* Each request changes the budget. One lost request must not deny all programs, though. */
+    double change_s = now.activation.budget_s - saved->activation.budget_s;
+    int is_final =
+        *now.activation.refusal || search->is_reconnecting || is_rate_limited(search, &now);
+    if (ticket_end_s(&now) != ticket_end_s(saved) ||
+        offline_duration(&now) != offline_duration(saved) ||
+        (max_of(change_s, -change_s) > 1 && is_final))
+        turn = *now.activation.problem.text ? HAS_FAILED : WAS_RENEWED;
+    if (turn == HAS_FAILED) saved->activation = now.activation;
+    free_saved(&now);
+    return turn;
+}
+
+/* Wait for other programs' requests about a ticket. The caller must pass `file` to `unlock_store`.
+   That lock is freed if its holder dies. If that hangs, the others compete for a second one. */
+static enum turn take_turn(const struct offline_search *search, struct session *session,
+                           struct saved_seat *saved, intptr_t *file) {
+    char ending[32], path[PATH_SIZE];
+    for (double began = clock_s(); !is_canceled(session);) {
+        double turns = 1 + (clock_s() - began) / RENEWAL_TURN_S;
+        int locked = turns < MAX_TURNS + 1 ? 0 : -1;
+        for (int number = 1; !locked && number <= turns; number++) {
+            snprintf(ending, sizeof ending, ".renewal.%d.lock", number);
+            seat_file_path(session->client, saved->id, ending, path);
+            locked = lock_file(path, MUST_BE_WRITABLE, file);
+        }
+        enum turn turn = read_outcome(search, session->client, saved);
+        if (locked || turn != MUST_ASK) return turn;
+        sleep_while_live(session->client, session->claim, TURN_POLL_S);
+    }
+    return HAS_FAILED;
+}
+
+/* Renew an activation for a checkout, within the limits. Returns whether it is renewed, and
+   otherwise notes the failure in `saved`. The request is charged only afterward, so that programs
+   that start meanwhile wait for its outcome. */
 static int renew_for_checkout(struct offline_search *search, struct session *session,
                               struct saved_seat *saved, int is_own) {
     licraft_error why;
+    intptr_t file = NOT_LOCKED;
     double began = clock_s(), timeout_s = CHECKOUT_WAIT_S - search->waited_s;
+    enum turn turn = HAS_FAILED;
+    if (timeout_s > 0 && !strstr(search->asked, saved->id) && !is_rate_limited(search, saved)) {
+        add_reason(search->asked, saved->id);
+        turn = take_turn(search, session, saved, &file);
+    }
     if (!is_own) *saved->activation.problem.text = *saved->activation.refusal = 0;
-    if (timeout_s <= 0 || strstr(search->asked, saved->id) ||
-        find_budget_s(saved) > saved->moment.seen_s + ASK_BURST_S)
-        return 0;
-    add_reason(search->asked, saved->id);
-    int code = renew_activation(session, saved, &search->traits, timeout_s, &why);
-    double took_s = clock_s() - began;
-    search->waited_s += took_s;
-    if (code && is_canceled(session)) return 0;
-    int has_hung = code == LICRAFT_UNAVAILABLE && took_s >= HUNG_S;
-    save_outcome(session->client, saved, code && is_own ? &why : NULL,
-                 has_hung ? 2 * ASK_BURST_S : ASK_INTERVAL_S, 0);
-    if (code) note_failure(saved, &why);
-    return !code;
+    if (turn == MUST_ASK) {
+        began = clock_s();
+        int code = renew_activation(session, saved, &search->traits, timeout_s, &why);
+        int has_hung = code == LICRAFT_UNAVAILABLE && clock_s() - began >= HUNG_S &&
+                       !search->is_reconnecting; /* a network that is starting is no hung service */
+        if (!code || !is_canceled(session))
+            save_outcome(session->client, saved, code && is_own ? &why : NULL,
+                         has_hung ? 2 * ASK_BURST_S : ASK_INTERVAL_S, 0);
+        if (code) note_failure(saved, &why);
+        else turn = WAS_RENEWED;
+    }
+    unlock_store(file);
+    search->waited_s += clock_s() - began;
+    return turn == WAS_RENEWED;
 }
 
 static int count_own_activations(const struct client *client, const char *feature,
@@ -10871,6 +10929,10 @@ static void refresh_local_seats(struct client *client) {
 /* ---- Jobs: one background thread for each asynchronous request ---- */
 
 #define MAX_REACQUIRES 10 /* how many jobs may start reacquiring seats within one second */
+/* A machine may need a minute for its network after it wakes. That includes a try at its end. */
+#define RECONNECT_S 62.0
+#define SERVICE_RETRY_S 5.0
+#define ASLEEP_S 30.0 /* if one attempt and its pause take longer, the machine has slept again */
 
 struct job {
     struct job *next;
@@ -10879,6 +10941,7 @@ struct job {
     struct acquire_request acquire;
     const char *lapse; /* why the seat is being reacquired; NULL for an initial request */
     int was_activated; /* the seat that is being reacquired came from an activation */
+    int has_slept;     /* and it expired while the machine slept */
     /* `acquire` points into the remaining members. */
     char *names, *alternatives, *version, *required;
     char token[TOKEN_SIZE];
@@ -10943,19 +11006,27 @@ static int use_best_source(struct license_search *search, struct acquire_request
 }
 
 /* Like `use_best_source`, for an activation's expired seat. An unreachable service is retried
-   during the grace period, because a laptop that wakes up has no network at first. */
+   during the grace period, and for a minute after the machine has slept. */
 static int reacquire_activation(struct license_search *search, struct acquire_request *acquire,
-                                struct offline_search *offline) {
+                                int has_slept, struct offline_search *offline) {
     struct session session = {.client = search->client, .claim = acquire->claim};
+    double grace_ends_at = acquire->began + acquire->wait_s;
+    double reconnects_until = has_slept ? clock_s() + RECONNECT_S : 0;
     for (;; memset(offline, 0, sizeof *offline)) {
         struct acquire_request attempt = *acquire;
-        attempt.began = clock_s(), attempt.wait_s = 0;
+        double tried_at = attempt.began = clock_s();
+        attempt.wait_s = 0;
+        offline->is_reconnecting = tried_at < reconnects_until;
         int code = use_best_source(search, &attempt, offline);
-        double left_s = acquire->began + acquire->wait_s - clock_s();
         acquire->why = attempt.why;
-        if (!code || left_s <= 0 || is_canceled(&session)) return code;
-        if (!offline->is_service_down) return check_out_anywhere(search->client, acquire);
-        sleep_while_live(search->client, acquire->claim, min_of(left_s, ASK_INTERVAL_S));
+        if (!code || is_canceled(&session)) return code;
+        if (!offline->is_service_down)
+            return clock_s() < grace_ends_at ? check_out_anywhere(search->client, acquire) : code;
+        double ends_at = max_of(grace_ends_at, reconnects_until);
+        if (clock_s() >= ends_at && clock_s() <= tried_at + ASLEEP_S) return code;
+        sleep_while_live(search->client, acquire->claim,
+                         min_of(ends_at, tried_at + SERVICE_RETRY_S) - clock_s());
+        if (clock_s() > tried_at + ASLEEP_S) reconnects_until = clock_s() + RECONNECT_S;
     }
 }
 
@@ -10969,7 +11040,7 @@ static void run_job(void *it) {
     begin_search(&search, client, acquire->version, acquire->required);
     int uses_offline = !job->lapse && (!acquire->booking || client->booking_is_inferred);
     int code = job->was_activated
-                   ? reacquire_activation(&search, acquire, &offline)
+                   ? reacquire_activation(&search, acquire, job->has_slept, &offline)
                    : use_best_source(&search, acquire, uses_offline ? &offline : NULL);
     if (code) {
         licraft_error why = acquire->why;
@@ -11042,6 +11113,7 @@ static void reacquire_seat(struct seat *seat) {
     struct job *job = new_job(seat->claim, seat->feature, client->grace_s);
     if (job) {
         job->was_activated = seat->is_activation;
+        job->has_slept = seat->ttl > 0 && clock_s() > seat->sent_at + seat->ttl + SERVICE_RETRY_S;
         job->lapse = seat->lapse, job->acquire.features = 1;
         job->acquire.wants->feature = job->names, job->acquire.wants->count = seat->count;
         /* With the old token, a policy that would deny a new checkout allows the replacement. */
@@ -13461,7 +13533,10 @@ static int post_to_service(struct session *owner, const char *url, const char *p
         enum outcome outcome =
             classify_response(client, server, &response, ticket ? "ticket" : NULL, &error);
         int has_ended = json_equals(json_member(response.body, "code"), "removed");
-        if (outcome == TRY_NEXT)
+        int is_unknown = json_equals(json_member(response.body, "code"), "not_found");
+        if (outcome == FINAL && is_unknown && !ticket)
+            code = LICRAFT_OK; /* a new service has no place to free for the returned ticket */
+        else if (outcome == TRY_NEXT)
             code = set_error(why, LICRAFT_UNAVAILABLE, SERVICE_IS_DOWN " (%s)", error.text);
         else if (outcome != DONE)
             code = set_error(why, has_ended ? LICRAFT_LOST : error.code, "%s", error.text);

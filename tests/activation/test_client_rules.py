@@ -3,6 +3,7 @@
 import asyncio
 import json
 import logging
+import shutil
 from functools import wraps
 from unittest.mock import patch
 
@@ -127,6 +128,39 @@ async def test_a_loop_of_checkouts_sends_few_requests(world):
 async def test_programs_that_start_together_on_an_expired_ticket_all_run(world):
     world.sleep(31 * DAY_S)
     assert await asyncio.gather(*(world.run() for _ in range(20))) == ["basic"] * 20
+    assert len(world.requests) == 1
+
+
+@pytest.mark.parametrize(
+    ("service", "cause", "requests", "wait_s"),
+    [("up", "canceled", 1, 0), ("hung", "not available", 1, 5), ("down", "not available", 5, 1)],
+)
+@activated()
+async def test_programs_that_start_together_share_a_denial(world, service, cause, requests, wait_s):
+    world.command("cancel 1")
+    world.service = service
+    world.sleep(31 * DAY_S)
+    runs = asyncio.gather(*(world.run() for _ in range(20)))
+    assert round(await measure_s(world, runs)) == wait_s
+    assert all(cause in text for text in runs.result())
+    assert len(world.requests) == requests
+
+
+@pytest.mark.parametrize(("fate", "wait_s"), [("killed", 0), ("stopped", 6)])
+@activated()
+async def test_another_program_takes_over_a_renewal(world, fate, wait_s):
+    world.sleep(31 * DAY_S)
+    world.service = "hung"
+    with patch("asyncio.wait_for", lambda request, _: request):  # It notices no timeout.
+        first = asyncio.create_task(world.run())
+        await asyncio.sleep(0.01)
+    world.service = "up"
+    runs = asyncio.gather(*(world.run() for _ in range(10)))
+    if fate == "killed":
+        asyncio.get_running_loop().call_later(0.2, first.cancel)
+    assert round(await measure_s(world, runs)) == wait_s
+    assert (runs.result(), len(world.requests)) == (["basic"] * 10, 2)
+    await asyncio.wait([first])
 
 
 @activated()
@@ -141,6 +175,52 @@ async def test_a_denial_waits_for_a_hung_service_once_a_minute(world):
     world.service = "up"
     await asyncio.sleep(61)
     assert await world.run() == "basic"
+
+
+@pytest.mark.parametrize("service", ["down", "hung"])
+@pytest.mark.parametrize("grace", [0, 20, 3600])
+@pytest.mark.parametrize("offline_s", [8, 58])
+@activated()
+async def test_a_woken_laptop_keeps_asking_for_a_minute(world, service, grace, offline_s):
+    async with world.open_client() as client, client.checkout("cad", grace=grace) as seat:
+        await asyncio.sleep(10)
+        world.service = service
+        world.sleep(31 * DAY_S)
+        await asyncio.sleep(offline_s)
+        assert (seat.valid, seat.lost) == (False, False)
+        world.service = "up"
+        await asyncio.sleep(5.5)
+        assert seat.valid
+
+
+@activated()
+async def test_the_minute_begins_again_after_another_sleep_and_then_ends(world):
+    async with world.open_client() as client, client.checkout("cad") as seat:
+        await asyncio.sleep(10)
+        world.service = "hung"
+        for _ in range(2):
+            world.sleep(31 * DAY_S)
+            await asyncio.sleep(50)
+            assert (seat.valid, seat.lost) == (False, False)
+        await asyncio.sleep(25)
+        assert "is not available" in seat.lost_detail
+    world.service = "up"
+    await asyncio.sleep(15)
+    assert await world.run() == "basic"
+
+
+@activated()
+async def test_a_refunded_key_does_not_run_after_waking(world):
+    async with world.open_client() as client, client.checkout("cad") as seat:
+        await asyncio.sleep(10)
+        world.command("refund 1")
+        world.service = "hung"
+        world.sleep(31 * DAY_S)
+        for second in range(15):
+            assert not seat.valid
+            world.service = "hung" if second < 8 else "up"
+            await asyncio.sleep(1)
+        assert "refunded" in seat.lost_detail
 
 
 @pytest.mark.parametrize(("grace", "offline_s"), [(0, 30), (3600, 1800)])
@@ -246,6 +326,17 @@ async def test_deactivating_spares_another_vendor(world, tmp_path):
     assert await world.call("deactivate") == ""
     world.vendor = first
     assert await world.run() == "basic"
+
+
+@activated()
+async def test_deactivating_drops_a_ticket_that_the_service_does_not_know(world):
+    shutil.rmtree(world.vendor.directory)
+    world.vendor.init()
+    key = world.command("sell 1")
+    assert await world.activate(key) == ""
+    assert await world.call("deactivate") == ""
+    assert "not activated" in await world.call("deactivate")
+    assert world.activate_elsewhere(key) == 201
 
 
 @activated()

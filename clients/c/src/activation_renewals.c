@@ -12,6 +12,10 @@
 #define ASK_INTERVAL_S 15.0
 #define ASK_BURST_S 60.0
 #define HUNG_S 2.0
+/* One program asks for all. If it holds its lock for longer than this, it is stopped or hung. */
+#define RENEWAL_TURN_S (CHECKOUT_WAIT_S + 1)
+#define MAX_TURNS 2
+#define TURN_POLL_S 0.05
 
 static int post_to_service(struct session *owner, const char *url, const char *path,
                            const char *body, double timeout_s, char **ticket, licraft_error *why);
@@ -125,7 +129,8 @@ static void save_outcome(const struct client *client, const struct saved_seat *a
             !strcmp(saved.signed_text, asked->signed_text))
             note_failure(&saved, failure);
         if (cost_s > 0)
-            state->budget_s = min_of(find_budget_s(&saved) + cost_s, now_s + 2 * ASK_BURST_S);
+            state->budget_s = min_of(find_budget_s(&saved) + cost_s,
+                                     now_s + max_of(cost_s, ASK_BURST_S + ASK_INTERVAL_S));
         if (waited_s > 0 && is_wait_outdated(&saved))
             state->waited_s = 0, state->waited_since_s = now_s;
         state->waited_s += waited_s;
@@ -137,27 +142,79 @@ static void save_outcome(const struct client *client, const struct saved_seat *a
     free_saved(&saved);
 }
 
-/* Renew an activation for a checkout, within the limits. Returns whether it did, and otherwise
-   notes the failure in `saved`. The request is charged only afterward, so that programs that start
-   together are not denied while the others' requests are in flight. */
+static int is_rate_limited(const struct offline_search *search, const struct saved_seat *saved) {
+    return !search->is_reconnecting && find_budget_s(saved) > saved->moment.seen_s + ASK_BURST_S;
+}
+
+enum turn { MUST_ASK, WAS_RENEWED, HAS_FAILED };
+
+/* Return what another program has learned since `saved` was read, which gets its failure. */
+static enum turn read_outcome(const struct offline_search *search, const struct client *client,
+                              struct saved_seat *saved) {
+    struct saved_seat now;
+    enum turn turn = MUST_ASK;
+    if (!read_saved(client, saved->id, ".seat", &now)) return turn;
+    /* Each request changes the budget. One lost request must not deny all programs, though. */
+    double change_s = now.activation.budget_s - saved->activation.budget_s;
+    int is_final =
+        *now.activation.refusal || search->is_reconnecting || is_rate_limited(search, &now);
+    if (ticket_end_s(&now) != ticket_end_s(saved) ||
+        offline_duration(&now) != offline_duration(saved) ||
+        (max_of(change_s, -change_s) > 1 && is_final))
+        turn = *now.activation.problem.text ? HAS_FAILED : WAS_RENEWED;
+    if (turn == HAS_FAILED) saved->activation = now.activation;
+    free_saved(&now);
+    return turn;
+}
+
+/* Wait for other programs' requests about a ticket. The caller must pass `file` to `unlock_store`.
+   That lock is freed if its holder dies. If that hangs, the others compete for a second one. */
+static enum turn take_turn(const struct offline_search *search, struct session *session,
+                           struct saved_seat *saved, intptr_t *file) {
+    char ending[32], path[PATH_SIZE];
+    for (double began = clock_s(); !is_canceled(session);) {
+        double turns = 1 + (clock_s() - began) / RENEWAL_TURN_S;
+        int locked = turns < MAX_TURNS + 1 ? 0 : -1;
+        for (int number = 1; !locked && number <= turns; number++) {
+            snprintf(ending, sizeof ending, ".renewal.%d.lock", number);
+            seat_file_path(session->client, saved->id, ending, path);
+            locked = lock_file(path, MUST_BE_WRITABLE, file);
+        }
+        enum turn turn = read_outcome(search, session->client, saved);
+        if (locked || turn != MUST_ASK) return turn;
+        sleep_while_live(session->client, session->claim, TURN_POLL_S);
+    }
+    return HAS_FAILED;
+}
+
+/* Renew an activation for a checkout, within the limits. Returns whether it is renewed, and
+   otherwise notes the failure in `saved`. The request is charged only afterward, so that programs
+   that start meanwhile wait for its outcome. */
 static int renew_for_checkout(struct offline_search *search, struct session *session,
                               struct saved_seat *saved, int is_own) {
     licraft_error why;
+    intptr_t file = NOT_LOCKED;
     double began = clock_s(), timeout_s = CHECKOUT_WAIT_S - search->waited_s;
+    enum turn turn = HAS_FAILED;
+    if (timeout_s > 0 && !strstr(search->asked, saved->id) && !is_rate_limited(search, saved)) {
+        add_reason(search->asked, saved->id);
+        turn = take_turn(search, session, saved, &file);
+    }
     if (!is_own) *saved->activation.problem.text = *saved->activation.refusal = 0;
-    if (timeout_s <= 0 || strstr(search->asked, saved->id) ||
-        find_budget_s(saved) > saved->moment.seen_s + ASK_BURST_S)
-        return 0;
-    add_reason(search->asked, saved->id);
-    int code = renew_activation(session, saved, &search->traits, timeout_s, &why);
-    double took_s = clock_s() - began;
-    search->waited_s += took_s;
-    if (code && is_canceled(session)) return 0;
-    int has_hung = code == LICRAFT_UNAVAILABLE && took_s >= HUNG_S;
-    save_outcome(session->client, saved, code && is_own ? &why : NULL,
-                 has_hung ? 2 * ASK_BURST_S : ASK_INTERVAL_S, 0);
-    if (code) note_failure(saved, &why);
-    return !code;
+    if (turn == MUST_ASK) {
+        began = clock_s();
+        int code = renew_activation(session, saved, &search->traits, timeout_s, &why);
+        int has_hung = code == LICRAFT_UNAVAILABLE && clock_s() - began >= HUNG_S &&
+                       !search->is_reconnecting; /* a network that is starting is no hung service */
+        if (!code || !is_canceled(session))
+            save_outcome(session->client, saved, code && is_own ? &why : NULL,
+                         has_hung ? 2 * ASK_BURST_S : ASK_INTERVAL_S, 0);
+        if (code) note_failure(saved, &why);
+        else turn = WAS_RENEWED;
+    }
+    unlock_store(file);
+    search->waited_s += clock_s() - began;
+    return turn == WAS_RENEWED;
 }
 
 static int count_own_activations(const struct client *client, const char *feature,

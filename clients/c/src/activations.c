@@ -41,7 +41,10 @@ static int post_to_service(struct session *owner, const char *url, const char *p
         enum outcome outcome =
             classify_response(client, server, &response, ticket ? "ticket" : NULL, &error);
         int has_ended = json_equals(json_member(response.body, "code"), "removed");
-        if (outcome == TRY_NEXT)
+        int is_unknown = json_equals(json_member(response.body, "code"), "not_found");
+        if (outcome == FINAL && is_unknown && !ticket)
+            code = LICRAFT_OK; /* a new service has no place to free for the returned ticket */
+        else if (outcome == TRY_NEXT)
             code = set_error(why, LICRAFT_UNAVAILABLE, SERVICE_IS_DOWN " (%s)", error.text);
         else if (outcome != DONE)
             code = set_error(why, has_ended ? LICRAFT_LOST : error.code, "%s", error.text);

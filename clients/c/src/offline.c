@@ -344,6 +344,7 @@ struct offline_search {
     int has_activation;          /* one of those files is an activation */
     int is_service_down;         /* and its service could not be reached */
     int is_last_resort;          /* all other sources have failed */
+    int is_reconnecting;         /* the machine has just woken, so no rate limit applies */
     int has_seats;               /* the claim has got offline seats */
     char asked[REASONS_SIZE];    /* the IDs of the activations whose services were asked */
     double waited_s;             /* the duration of those requests */

@@ -2,7 +2,7 @@
 
 * A checkout that a ticket covers never waits. The ticket is refreshed daily in the background, and
   closing the client waits briefly for that.
-* Before a ticket makes a checkout fail, the service is asked.
+* Before a ticket makes a checkout fail, the service is asked. One program asks for all of them.
 * A refusal makes the ticket expire. Its file stays, so that a revived key needs no typing.
 
 `clients/c/src/activation_renewals.c` follows the same rules, and shares the seat files.
@@ -12,8 +12,10 @@ from __future__ import annotations
 
 import asyncio
 import math
-from collections.abc import Collection, Iterable
-from contextlib import suppress
+import os
+from collections.abc import AsyncIterator, Collection, Iterable, Iterator
+from contextlib import asynccontextmanager, contextmanager, suppress
+from contextvars import ContextVar
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -40,6 +42,7 @@ from licraft.offline.saved_seats import (
     OfflineSeatStore,
     SavedSeat,
     SeatFileStatus,
+    SeatLocks,
 )
 from licraft.offline.ticket import Ticket, parse_ticket
 from licraft.offline.trusted_time import TrustedTime
@@ -66,6 +69,22 @@ _SLOW_S = 2.0
 _SLOW_COST_S = 120.0
 _MAX_DEBT_S = 180.0
 """A larger debt is from another clock, and does not count."""
+_IGNORES_RATE_LIMIT = ContextVar("ignores_rate_limit", default=False)
+
+_TURN_S = RENEWAL_TIMEOUT_S + 1
+"""A program that holds a renewal lock for longer is stopped or hung."""
+_MAX_TURNS = 2
+_LOCK_POLL_S = 0.05
+
+
+@contextmanager
+def ignore_rate_limit(is_ignored: bool) -> Iterator[None]:
+    """Let the current task's failing checkouts ask a service even if it has just hung."""
+    token = _IGNORES_RATE_LIMIT.set(is_ignored)
+    try:
+        yield
+    finally:
+        _IGNORES_RATE_LIMIT.reset(token)
 
 
 class ActivationManager:
@@ -130,7 +149,11 @@ class ActivationManager:
         for saved in activations:
             ticket = saved.ticket
             path = f"/v1/offline/{ticket.id}/return"
-            await post_to_service(ticket.pool, path, OfflineReturn(ticket.key), type(None))
+            try:
+                await post_to_service(ticket.pool, path, OfflineReturn(ticket.key), type(None))
+            except Denied as error:
+                if error.code != "not_found":  # A new service has no place to free for it.
+                    raise
             self._files.give_up(saved)
 
     # -- renewal ----------------------------------------------------------------------------
@@ -236,8 +259,58 @@ class ActivationManager:
         return {id: problem for id, problem in problems if problem is not None}
 
     async def _ask(self, saved: SavedSeat) -> str | None:
-        if _find_debt_s(saved.activation, saved.moment.seen_s) > _BURST_S:
+        if _is_rate_limited(saved):
             return saved.activation.problem or None
+        async with self._take_turn(saved) as outcome:
+            return await self._renew_and_charge(saved) if outcome is None else outcome
+
+    @asynccontextmanager
+    async def _take_turn(self, saved: SavedSeat) -> AsyncIterator[str | None]:
+        """Wait for other programs' requests, and yield their outcome, or None to send one.
+
+        The lock is freed if its holder dies. If that hangs, the others compete for a second one.
+        """
+        began_s = self._files.clock.now()
+        while True:
+            turn = 1 + int((self._files.clock.now() - began_s) // _TURN_S)
+            lock = self._lock_renewal(saved, turn)
+            try:
+                outcome = self._read_outcome(saved)
+                if lock or outcome is not None:
+                    yield outcome
+                    return
+            finally:
+                if lock:
+                    lock.free()
+            await asyncio.sleep(_LOCK_POLL_S)
+
+    def _lock_renewal(self, saved: SavedSeat, turn: int) -> SeatLocks | None:
+        """Lock one of the first `turn` files `ID.renewal.N.lock`, or return None if all are held.
+
+        The result is empty where waiting is useless, as nobody could save an outcome.
+        """
+        if 0 < turn <= _MAX_TURNS and os.access(self._files.folder, os.W_OK):
+            slots = replace(saved.ticket, id=f"{saved.ticket.id}.renewal", count=turn, options={})
+            with suppress(InvalidRequest):
+                return self._files.places(replace(saved, ticket=slots), 1)
+        return SeatLocks([])
+
+    def _read_outcome(self, before: SavedSeat) -> str | None:
+        """Return what another program has learned since `before`, unless a request is needed."""
+        try:
+            saved = self._files.read(before.ticket.id)
+        except TextError:
+            return None
+        saved.moment = saved.moment.advance(self._files.clock)
+        state = saved.activation
+        if saved.ticket != before.ticket:
+            return state.problem
+        # Each request changes the budget. One lost request must not deny all programs, though.
+        was_asked = abs(state.budget_s - before.activation.budget_s) > 1
+        is_final = state.refusal or _IGNORES_RATE_LIMIT.get() or _is_rate_limited(saved)
+        return state.problem if was_asked and is_final else None
+
+    async def _renew_and_charge(self, saved: SavedSeat) -> str:
         began_s = self._files.clock.now()
         problem = ""
         try:
@@ -245,10 +318,11 @@ class ActivationManager:
         except LicraftError as error:
             problem = str(error)
         is_slow = UNAVAILABLE in problem and self._files.clock.now() - began_s >= _SLOW_S
-        # The cost is added afterward, so that programs that start together may all ask.
+        is_slow &= not _IGNORES_RATE_LIMIT.get()  # A network that is starting is no hung service.
+        # The cost is added afterward, so that programs that start meanwhile wait for the outcome.
         with suppress(TextError, InvalidRequest), self._files.edit(saved.ticket.id) as saved:
             now_s = saved.moment.advance(self._files.clock).seen_s
-            debt_s = min(_find_debt_s(saved.activation, now_s) + _REQUEST_COST_S, _SLOW_COST_S)
+            debt_s = min(_find_debt_s(saved.activation, now_s), _BURST_S) + _REQUEST_COST_S
             budget_s = now_s + (_SLOW_COST_S if is_slow else debt_s)
             saved.activation = replace(saved.activation, budget_s=budget_s)
         return problem
@@ -372,6 +446,11 @@ class ActivationManager:
                 waited_s = max(0.0, saved.activation.waited_s - unused_s)
                 saved.activation = replace(saved.activation, waited_s=waited_s)
             self.report_problem(replace(saved, moment=saved.moment.advance(self._files.clock)))
+
+
+def _is_rate_limited(saved: SavedSeat) -> bool:
+    debt_s = _find_debt_s(saved.activation, saved.moment.seen_s)
+    return debt_s > _BURST_S and not _IGNORES_RATE_LIMIT.get()
 
 
 def _find_debt_s(state: ActivationState, now_s: float) -> float:

@@ -42,8 +42,10 @@ _NO_SERVER = "no license server is configured; "
 RECOVERY_RETRY_S = 60.0
 """The delay between attempts to complete interrupted offline operations."""
 _SERVICE_RETRY_S = 5.0
-_RECONNECT_S = 60.0
-"""How long a machine may need for its network after it wakes. An activation waits that long."""
+_RECONNECT_S = 62.0
+"""A machine may need a minute for its network after it wakes. That includes a try at its end."""
+_ASLEEP_S = 30.0
+"""If one attempt and its pause take longer, the machine has slept again."""
 
 if TYPE_CHECKING:
     from licraft.client.local.offline import OfflineSeatManager
@@ -240,21 +242,30 @@ class AsyncOfflineMethods(AsyncAdminMethods):
         request: CheckoutRequest,
         check_out: Callable[[CheckoutRequest], Awaitable[HeldCheckout]],
     ) -> HeldCheckout:
-        """Repeat `check_out` for as long as the service is unreachable, and the grace lasts."""
+        """Repeat `check_out` while the service is unreachable, and the grace lasts.
+
+        A machine that has slept gets a minute in any case. The seat is invalid meanwhile.
+        """
+        from licraft.client.local.activations import ignore_rate_limit
+
         activations = self._get_offline_seat_manager().activations
         now = self._clock()
         grace_ends_at = now + request.wait
         has_slept = now > expired.valid_until + _SERVICE_RETRY_S
-        retries_end_at = max(grace_ends_at, now + _RECONNECT_S * has_slept)
-        while self._clock() + _SERVICE_RETRY_S < retries_end_at:
+        reconnects_until = now + _RECONNECT_S * has_slept
+        while (tried_at := now) < reconnects_until or now + _SERVICE_RETRY_S < grace_ends_at:
             try:
-                return await check_out(replace(request, wait=0.0))
+                with ignore_rate_limit(now < reconnects_until):
+                    return await check_out(replace(request, wait=0.0))
             except ClientError:
                 if not activations.is_awaiting_service([request.feature]):
                     if self._server_selector.configured_urls:
                         break
                     raise
-            await asyncio.sleep(_SERVICE_RETRY_S)
+            # After a request that hung, there has been a pause already.
+            await asyncio.sleep(max(0.0, tried_at + _SERVICE_RETRY_S - self._clock()))
+            if (now := self._clock()) > tried_at + _ASLEEP_S:
+                reconnects_until = now + _RECONNECT_S
         return await check_out(replace(request, wait=max(0.0, grace_ends_at - self._clock())))
 
     async def _check_out_saved_or_online(self, request: Wish) -> list[HeldCheckout]:

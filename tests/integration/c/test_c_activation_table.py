@@ -7,6 +7,7 @@ application's clocks together with the service's.
 import json
 import os
 import re
+import shutil
 import signal
 import struct
 import sys
@@ -129,6 +130,16 @@ class Customer:
             yield
         finally:
             program.process.send_signal(signal.SIGCONT)
+
+    def stay_awake(self, program):
+        """Let time pass until the seat is lost, in steps that are too short for a sleep."""
+        for _ in range(20):
+            report = program.held(wait_ms=1200)
+            assert not report.held
+            if report.code:
+                return report
+            self.wait(seconds=12)
+        raise AssertionError("the seat is still paused")
 
     def call(self, *words):
         with self.start() as program:
@@ -295,9 +306,41 @@ def test_a_program_wakes_without_a_network(customer, ending):
         assert len(customer.renewals) <= 2  # A refresh may have been starting when it fell asleep.
         customer.service = "down" if ending == "grace ends" else "up"
         customer.wait(seconds=HOUR_S if ending == "grace ends" else 15)
+        if ending == "grace ends":  # That was another sleep, after which it tries for a minute.
+            customer.stay_awake(program)
         report = program.held()
     assert report.held == (ending == "network returns")
     assert {"grace ends": DOWN, "key expired": "key expired on"}.get(ending, "") in report.text
+
+
+@with_thread_sanitizer
+@pytest.mark.parametrize(
+    ("service", "grace", "ending"),
+    [
+        ("down", "0", "paid"),
+        ("hung", "0", "paid"),
+        ("hung", "3600", "paid"),
+        ("down", "0", "refunded"),
+        ("down", "0", DOWN),
+    ],
+)
+def test_a_woken_program_keeps_asking_for_a_minute(customer, service, grace, ending):
+    customer.buy(1)
+    with customer.keep_running(grace=grace) as program:
+        with customer.asleep(program):
+            if ending == "refunded":
+                customer.vendor.run("refund 1")
+            customer.service = service
+            customer.wait(40)
+        wait_for(lambda: customer.read_file()["activation"]["budget_s"] > time.time() + DAY_S, 30)
+        assert program.held(wait_ms=200)[:3] == (c.WARNING, 0, 0)
+        if ending == DOWN:
+            assert DOWN in customer.stay_awake(program).text
+            return
+        customer.service = "up"
+        customer.wait(seconds=5)
+        report = program.held()
+    assert report.held if ending == "paid" else ending in report.text
 
 
 @with_thread_sanitizer
@@ -417,6 +460,37 @@ def test_many_programs_that_start_together_all_run(customer):
         for program in programs:
             program.request()
         assert [program.held().text for program in programs] == [""] * 10
+    assert len(customer.renewals) == 1
+
+
+@pytest.mark.parametrize("fate", [signal.SIGKILL, signal.SIGSTOP], ids=["killed", "stopped"])
+def test_another_program_takes_over_a_renewal(customer, fate):
+    customer.buy(1)
+    customer.wait(40)
+    with ExitStack() as stack:
+        programs = [stack.enter_context(customer.start()) for _ in range(4)]
+        first = programs.pop()
+        customer.service = "hung"
+        first.request()
+        wait_for(lambda: customer.renewals, 10)
+        first.process.send_signal(fate)
+        stack.callback(first.process.communicate)
+        stack.callback(first.process.kill)
+        customer.service = "up"
+        for program in programs:
+            program.request()
+        assert [program.held().text for program in programs] == [""] * 3
+        assert len(customer.renewals) == 2
+
+
+def test_deactivating_drops_a_ticket_that_the_service_does_not_know(customer):
+    customer.buy(1)
+    shutil.rmtree(customer.vendor.directory)
+    customer.vendor.init("--feature cad --product basic")
+    customer.buy(1)
+    assert customer.call("deactivate", "cad") == ""
+    assert "not activated" in customer.call("deactivate", "cad")
+    assert customer.vendor.list_hosts()["1"] == []
 
 
 def test_a_hung_service_is_left_alone_for_a_minute(customer):
