@@ -1,4 +1,4 @@
-"""A mock of Paddle sends webhooks to the manual's receiver, behind the shipped nginx file."""
+"""A mock of Paddle sends webhooks to the receiver from 1.1's manual, behind the shipped nginx."""
 
 import hmac
 import json
@@ -15,7 +15,6 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 import pytest
-from docs.page import File, steps
 from support.polling import wait_for
 from support.real.activation import ActivationVendor
 from support.real.activation_nginx import behind_nginx, has_ipv6_loopback
@@ -26,7 +25,7 @@ from licraft.offline.saved_seats import OfflineSeatStore
 
 pytestmark = pytest.mark.gate
 
-PAGE = Path(__file__).parents[3] / "docs/sell/activation-shop.rst"
+RECEIVER = Path(__file__).with_name("paddle-receiver-1.1.txt")
 SECRET = "the destination's secret"
 DAY_S = 86_400
 
@@ -114,9 +113,8 @@ class MockShop:
 @contextmanager
 def run_receiver(vendor, port, output):
     """Run the manual's text, with only its ports changed."""
-    (receiver,) = (step for step in steps(PAGE.read_text()) if isinstance(step, File))
-    program = output.with_name(receiver.name)
-    program.write_text(receiver.text.replace("7790", str(vendor.port)).replace("7791", str(port)))
+    program, text = output.with_name("receiver.py"), RECEIVER.read_text()
+    program.write_text(text.replace("7790", str(vendor.port)).replace("7791", str(port)))
     secrets = {"PADDLE_SECRET": SECRET, "SHOP_TOKEN": vendor.run("token").stdout.strip()}
     command = [sys.executable, "-S", program]  # It needs only the standard library.
 

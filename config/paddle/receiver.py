@@ -1,0 +1,271 @@
+"""Turns Paddle Billing's webhooks into activation keys: see docs/sell/activation-shop.rst."""
+
+import hashlib
+import hmac
+import json
+import re
+import smtplib
+import sqlite3
+import ssl
+import sys
+import threading
+import time
+from contextlib import closing
+from email.headerregistry import Address
+from email.message import EmailMessage
+from email.utils import formatdate, make_msgid
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from os import environ
+from typing import Any
+from urllib.error import HTTPError
+from urllib.parse import quote
+from urllib.request import Request, urlopen
+
+Json = dict[str, Any]
+SHOP = environ.get("SERVICE_URL", "http://127.0.0.1:7790") + "/v1", environ["SHOP_TOKEN"]
+PADDLE = environ["PADDLE_API_URL"].rstrip("/"), environ["PADDLE_API_KEY"]
+SECRET, SENDER, SMTP_HOST = environ["PADDLE_SECRET"], environ["MAIL_FROM"], environ["SMTP_HOST"]
+PRODUCTS = dict(pair.split("=") for pair in environ.get("PADDLE_PRODUCTS", "").split())
+TIMEOUT_S = 4  # Paddle waits for 5 s, and then retries.
+MAIL_RETRY_S = 300
+LOCK = threading.Lock()  # One event at a time, because each reads sales and then changes them.
+DB_PATH = environ.get("STATE_DIRECTORY", ".") + "/receiver.db"
+DB = sqlite3.connect(DB_PATH, isolation_level=None, check_same_thread=False)
+DB.execute("CREATE TABLE IF NOT EXISTS payments (id PRIMARY KEY, json)")
+DB.execute("CREATE TABLE IF NOT EXISTS mail (key_hash PRIMARY KEY, sale, customer, event, due_s)")
+
+
+def log(text: str) -> None:
+    sys.stderr.write(text[:1000].encode("unicode_escape").decode() + "\n")
+
+
+def call(api: tuple[str, str], path: str, **fields: Any) -> Json:
+    """POST the fields, or GET if there are none. An unknown order gives an empty result."""
+    headers = {"Authorization": f"Bearer {api[1].strip()}", "User-Agent": "licraft-paddle"}
+    body = json.dumps(fields).encode() if fields else None
+    try:
+        with urlopen(Request(f"{api[0]}/{quote(path)}", body, headers), timeout=TIMEOUT_S) as reply:
+            return dict(json.load(reply))
+    except HTTPError as error:
+        reason = error.read(600).decode(errors="replace")
+        if api is SHOP and not fields and error.code == 404 and "API is off" not in reason:
+            return {}
+        raise OSError(f"{api[0]}/{path} returned {error.code}: {reason}") from None
+    except OSError as error:
+        raise OSError(f"{api[0]} is unreachable: {error}") from None
+
+
+def find_items(data: Json, *, is_recurring: bool) -> dict[str, list[Json]]:
+    """Return the licensed items of a subscription or transaction, by licraft's product."""
+    found: dict[str, list[Json]] = {}
+    end = (data.get("billing_period") or {}).get("ends_at")
+    for item in data["items"]:
+        price, proration = item["price"], item.get("proration")
+        if bool(price.get("billing_cycle")) != is_recurring or item["quantity"] < 1:
+            continue
+        if proration and end and proration["billing_period"]["ends_at"][:10] < end[:10]:
+            continue  # A late charge for the previous period.
+        lines = data.get("details", {}).get("line_items", [])
+        lines = [line for line in lines if line["price_id"] == price["id"]]
+        owners = [price, *(each.get("product") or {} for each in [item, *lines])]
+        names = [(each.get("custom_data") or {}).get("product") for each in owners]
+        names += [PRODUCTS.get(price["id"]), PRODUCTS.get(price["product_id"])]
+        if product := next(filter(None, names), None):
+            found.setdefault(product, []).append(item | {"lines": [each["id"] for each in lines]})
+        else:
+            log(f"{data['id']}: no key for {price['id']}, which has no product in custom_data")
+    return found
+
+
+def read_sales(id: str) -> dict[str, Json]:
+    """Each product has its own key. Their sales are named ID, ID+2, ID+3 and so on."""
+    sales: dict[str, Json] = {}
+    while sale := call(SHOP, "orders/" + (name := f"{id}+{len(sales) + 1}" if sales else id)):
+        sales[name] = sale
+    return sales
+
+
+def sell(id: str, items: dict[str, list[Json]], when: str, **first: str) -> dict[str, list[Json]]:
+    """State each product's machines, in a new sale if need be. Return the items by sale."""
+    sales = read_sales(id)
+    if not items and sales and not any("--machines" in o["terms"] for o in sales[id]["orders"]):
+        return {id: []}  # It was sold by licraft 1.1's receiver, which needed no custom_data.
+    sold: dict[str, list[Json]] = {}
+    for product, group in items.items():
+        terms = {"product": product, "machines": sum(item["quantity"] for item in group)}
+        same = [name for name in sales if sales[name]["product"] == product]
+        spare = [name for name in sales if sales[name]["product"] not in items and name not in sold]
+        for name in same + spare:  # A change of plan keeps the key, if the feature is the same.
+            try:
+                sales[name] = call(SHOP, "terms", order=name, time=when, **terms)
+                break
+            except OSError as error:
+                if "another feature" not in str(error):
+                    raise
+        else:
+            name = f"{id}+{len(sales) + 1}" if sales else id
+            call(SHOP, "orders", order=name, **terms, **{"time": when, **first})
+            sales[name] = call(SHOP, "terms", order=name, time=when, **terms)
+        sold[name] = group
+    return sold
+
+
+def follow_subscription(data: Json, when: str) -> list[str]:
+    id, start, period = data["id"], data["created_at"], data.get("current_billing_period")
+    sold = sell(id, find_items(data, is_recurring=True), when, time=start, expires=start)
+    for name, sale in read_sales(id).items():
+        is_removed = sold and name not in sold  # With no item at all, custom_data may be missing.
+        if is_removed or data["status"] not in ("active", "trialing", "past_due"):
+            call(SHOP, "cancellations", order=name, time=when)
+        elif sold and period:
+            end = period["ends_at"][:10]
+            if data["status"] == "past_due":  # Paddle begins a period before it is paid.
+                orders = " ".join(each["terms"] for each in sale["orders"] if not each["refunded"])
+                paid = [day for day in re.findall(r"--expires (\S+)", orders) if day <= end]
+                end = max([period["starts_at"][:10], *paid])
+            call(SHOP, "terms", order=name, time=when, expires=end)
+    return list(sold)
+
+
+def follow_payment(data: Json, when: str) -> list[str]:
+    id, start, subscription = data["id"], data["created_at"], data.get("subscription_id")
+    once = find_items(data, is_recurring=False)
+    orders = sell(f"{id}-once" if subscription else id, once, start)
+    items, period = find_items(data, is_recurring=True), data.get("billing_period")
+    buys_time = data["origin"] not in ("subscription_charge", "subscription_payment_method_change")
+    if subscription and period and buys_time:
+        if data["origin"] == "subscription_update":  # Its quantities may be differences.
+            sales = read_sales(subscription)
+            sold = {name: items[p] for name in sales if (p := sales[name]["product"]) in items}
+        else:
+            sold = sell(subscription, items, start, expires=start)
+        for name, group in sold.items():
+            order = id + name.removeprefix(subscription)
+            call(SHOP, "orders", order=order, time=when, renews=name, expires=period["ends_at"])
+            orders[order] = group
+    elif items:
+        log(f"{id}: no key for its recurring items, because it pays for no subscription's period")
+    lines = {name: [line for item in orders[name] for line in item["lines"]] for name in orders}
+    count = len(data.get("details", {}).get("line_items") or data["items"])
+    return settle(id, {"orders": lines, "count": count}, {})
+
+
+def follow_adjustment(data: Json, when: str) -> list[str]:
+    kind, status = data["action"].removesuffix("_reverse"), data["status"]
+    is_reversal = kind != data["action"]
+    lines = [each.get("item_id", "") for each in data["items"] if each["type"] == "full"]
+    lines = ["all"] if data.get("type") == "full" else lines
+    is_final = status == "approved" or (status == "reversed" and not is_reversal)
+    if kind not in ("refund", "chargeback", "chargeback_warning") or not is_final or not lines:
+        return []
+    change = [when, kind, lines, status == "approved" and not is_reversal]
+    return settle(data["transaction_id"], {}, {f"{data['id']} {status}": change})
+
+
+def settle(id: str, facts: Json, adjustments: Json) -> list[str]:
+    """Save a payment or its adjustment, whichever comes first, and refund or restore its orders."""
+    row = DB.execute("SELECT json FROM payments WHERE id = ?", [id]).fetchone()
+    payment = (json.loads(row[0]) if row else {"adjustments": {}}) | facts
+    payment["adjustments"] |= adjustments
+    DB.execute("REPLACE INTO payments VALUES (?, ?)", [id, json.dumps(payment)])
+    latest: dict[tuple[str, str], bool] = {}  # By kind: a won chargeback does not undo a refund.
+    for _, kind, lines, is_taken in sorted(payment["adjustments"].values()):
+        latest |= {(kind, line): is_taken for line in lines}
+    taken = {line for (_, line), is_taken in latest.items() if is_taken}
+    orders = payment.get("orders") or ({id: []} if call(SHOP, f"orders/{id}") else {})
+    if adjustments and not orders:
+        log(f"{id}: its adjustment is saved, but this payment has no key so far")
+    if orders and taken and "all" not in taken and "count" not in payment:  # An earlier sale.
+        payment["count"] = len(call(PADDLE, f"transactions/{id}")["data"]["details"]["line_items"])
+    for order, lines in orders.items() if latest else ():
+        is_full = "all" in taken or len(taken) >= payment.get("count", 1)
+        route = "refunds" if is_full or (lines and taken >= set(lines)) else "refund-reversals"
+        call(SHOP, route, order=order, time=time.time())
+    return list(orders)
+
+
+def apply(event: Json) -> None:
+    kind, data = event["event_type"], event["data"]
+    follow = {"subscription": follow_subscription, "adjustment": follow_adjustment}
+    handler = follow_payment if kind == "transaction.completed" else follow.get(kind.split(".")[0])
+    for order in handler(data, event["occurred_at"]) if handler else ():
+        sale = call(SHOP, f"orders/{order}")
+        if not sale["canceled"]:
+            key_hash = hashlib.sha256(sale["key"].encode()).hexdigest()
+            DB.execute(  # `due_s` is NULL once the key was sent.
+                "INSERT INTO mail VALUES (?, ?, ?, ?, 0) "
+                "ON CONFLICT (key_hash) DO UPDATE SET due_s = 0 WHERE due_s IS NOT NULL",
+                [key_hash, sale["order"], data["customer_id"], event["event_id"]],
+            )
+
+
+def send_key(order: str, customer: str) -> None:
+    sale, message = call(SHOP, f"orders/{order}"), EmailMessage()
+    message["To"] = Address(addr_spec=call(PADDLE, f"customers/{customer}")["data"]["email"])
+    message["From"], message["Subject"] = SENDER, f"Your activation key for {sale['product']}"
+    message["Date"], message["Message-ID"] = formatdate(), make_msgid(domain=SMTP_HOST)
+    message.set_content(f"Thank you for your order. Your activation key is:\n\n{sale['key']}\n")
+    smtp = smtplib.SMTP(SMTP_HOST, int(environ.get("SMTP_PORT", "587")), timeout=30)
+    with closing(smtp):  # No QUIT: if it failed, a delivered key would be sent again.
+        if (user := environ.get("SMTP_USER")) or SMTP_HOST not in ("localhost", "127.0.0.1"):
+            smtp.starttls(context=ssl.create_default_context())
+        if user:
+            smtp.login(user, environ.get("SMTP_PASSWORD", ""))
+        smtp.send_message(message)
+
+
+def send_keys() -> None:
+    """Mail has its own thread, so that a slow mail server does not delay the response to Paddle."""
+    while True:
+        with LOCK:
+            due = DB.execute("SELECT * FROM mail WHERE due_s < ?", [time.time()]).fetchall()
+        for key_hash, order, customer, event, _ in due:
+            try:
+                send_key(order, customer)
+                due_s, outcome = None, "was mailed"
+            except Exception as error:  # noqa: BLE001
+                due_s, outcome = time.time() + MAIL_RETRY_S, f"is not mailed yet: {error!r}"
+            with LOCK:
+                DB.execute("UPDATE mail SET due_s = ? WHERE key_hash = ?", [due_s, key_hash])
+            log(f"{event}: the key of {order} {outcome}")
+        time.sleep(0.5)
+
+
+def check_signature(header: str, body: bytes) -> None:
+    sent = "".join(re.findall(r"\bts=([0-9]{1,12})", header)[:1])
+    expected = hmac.digest(SECRET.encode(), sent.encode() + b":" + body, "sha256").hex()
+    if not any(hmac.compare_digest(expected, h1) for h1 in re.findall("h1=([0-9a-f]+)", header)):
+        raise PermissionError("the signature is wrong: check PADDLE_SECRET")
+    if abs(age_s := time.time() - int(sent)) > 5:
+        raise PermissionError(f"the signature is {age_s:.0f} s old: check this machine's clock")
+
+
+class Receiver(BaseHTTPRequestHandler):
+    timeout = TIMEOUT_S
+
+    def do_POST(self) -> None:
+        status, body = 413, b""  # The status is that of the step that fails.
+        try:
+            if not 0 <= (size := int(self.headers.get("Content-Length", 0))) <= 2**20:
+                raise ValueError("the body is larger than 1 MiB")
+            status = 401
+            check_signature(self.headers.get("Paddle-Signature", ""), body := self.rfile.read(size))
+            status = 503
+            if not LOCK.acquire(timeout=TIMEOUT_S):
+                raise TimeoutError("earlier events are still in progress")
+            try:
+                apply(json.loads(body))
+            finally:
+                LOCK.release()
+            status = 200
+        except Exception as error:  # noqa: BLE001
+            event = b" ".join(re.findall(rb'"event_(?:id|type)": *"([\w.]{1,60})"', body)[:2])
+            log(f"{event.decode() or 'a request'} failed: {type(error).__name__}: {error}")
+        self.send_response_only(status)
+        self.end_headers()
+
+
+if __name__ == "__main__":
+    server = ThreadingHTTPServer(("127.0.0.1", int(environ.get("PORT", "7791"))), Receiver)
+    threading.Thread(target=server.serve_forever, daemon=True).start()
+    send_keys()  # If this fails, the process exits, and systemd restarts it.
