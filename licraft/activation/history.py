@@ -31,7 +31,7 @@ class Terms(NamedTuple):
 
 def compute_terms(events: list[Event]) -> Terms:
     """Return what a key allows after these events. Raises ValueError for a bad `expires`."""
-    events = _sort_events(events)
+    events = sort_events(events)
     recovery = next((each for each in reversed(events) if each.kind == RECOVERY), None)
     known = [each for each in events if each.kind != RECOVERY]
     if recovery is None or _is_explained(recovery, known):
@@ -39,8 +39,11 @@ def compute_terms(events: list[Event]) -> Terms:
     return _apply_events([each for each in events if each.kind != RECOVERY or each is recovery])
 
 
-def _sort_events(events: list[Event]) -> list[Event]:
-    """No renewal precedes the first order. In a tie, a fact follows orders and lesser facts."""
+def sort_events(events: list[Event]) -> list[Event]:
+    """Return events in the order in which they apply.
+
+    No renewal precedes the first order. In a tie, a fact follows orders and lesser facts.
+    """
     start_ms = min((each.time_ms for each in _select_payments(events)), default=0)
 
     def rank(event: Event) -> tuple[int, int, str, int, str]:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import UTC, date, datetime
 from typing import Any
 
@@ -72,7 +72,8 @@ class SalesDesk:
             event = self._build_event(
                 sale, RENEWAL if terms.renews else FIRST_ORDER, name, events, time_ms
             )
-            event.product = self._choose_product(sale, terms.product, bool(terms.renews))
+            has_product = bool(terms.renews) or any(e.kind == FACT and e.product for e in events)
+            event.product = self._choose_product(sale, terms.product, has_product)
             event.machines = terms.machines or 0
             event.expires = terms.expires or ("" if terms.renews else NEVER)
             self._check_expires(event)
@@ -93,7 +94,7 @@ class SalesDesk:
             product = self._choose_product(sale, terms.product, bool(sale.product))
             given = (product, terms.machines or 0, terms.expires or "")
             fact = Event(sale.id, FACT, name, time_ms, True, 1, *given, is_shop=True)
-            if any(given) and fact not in events:
+            if any(given) and not _is_repeated_fact(events, fact):
                 self._record(sale, events, fact)
             return sale
 
@@ -163,7 +164,7 @@ class SalesDesk:
                     self._record(sale, events, order)
             return sale
 
-    def replace(self, name: str, replacement: str = "") -> Sale:
+    def replace_key(self, name: str, replacement: str = "") -> Sale:
         """Give a sale a new key, and end the old one for good.
 
         Repeating a named replacement changes nothing. Nor does the first request after one was
@@ -286,7 +287,8 @@ class SalesDesk:
 
     def describe_fully(self, sale: Sale) -> dict[str, Any]:
         """Return the JSON fields of a single sale, with its key, orders and refusals."""
-        refunded = {each.name for each in self._store.list_events(sale.id) if each.is_refunded}
+        events = history.sort_events(self._store.list_events(sale.id))
+        refunded = {each.name for each in events if each.is_refunded}
         refusals = self._store.list_refusals(sale.id)
         key = derive_key(self._directory, sale.name) if sale.name else None
         if replacements := self._store.list_replacements(sale.id):
@@ -298,6 +300,7 @@ class SalesDesk:
                 {"order": each.name, "terms": each.terms, "refunded": each.name in refunded}
                 for each in self._store.list_orders(sale.id)
             ],
+            "facts": [_describe_fact(each) for each in events if each.kind == FACT],
             "replaced": len(replacements),
             "refused": refusals[-1].number if refusals else 0,
             "refusals": [
@@ -326,6 +329,16 @@ def _is_repeated_cancellation(events: list[Event], order: str, time_ms: int | No
         return any((each.name, each.time_ms) == (order, time_ms) for each in cancellations)
     ordered_ms = max((e.time_ms for e in _select_orders(events) if e.name == order), default=0)
     return any(each.time_ms > ordered_ms for each in cancellations)
+
+
+def _is_repeated_fact(events: list[Event], fact: Event) -> bool:
+    """The fact that began a sale was stored with the default product."""
+    return any(each == replace(fact, product=fact.product or each.product) for each in events)
+
+
+def _describe_fact(fact: Event) -> dict[str, str]:
+    terms = OrderTerms(fact.product or None, fact.machines or None, fact.expires or None)
+    return {"time": format_timestamp(fact.time_ms // 1000), "terms": str(terms)}
 
 
 def _select_orders(events: list[Event]) -> list[Event]:

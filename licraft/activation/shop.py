@@ -133,7 +133,7 @@ def handle(service: ActivationService, request: ShopRequest) -> dict[str, Any]:
             terms = OrderTerms(request.product, request.machines, expires)
             sale = desk.state_terms(order, terms, time_ms)
         elif isinstance(request, ReplacementRequest):
-            sale = desk.replace(order, str(request.replacement))
+            sale = desk.replace_key(order, str(request.replacement))
         elif isinstance(request, CancellationRequest):
             sale = desk.cancel(order, _parse_time_ms(request.time))
         else:
