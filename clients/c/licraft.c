@@ -1550,6 +1550,13 @@ struct cleanup {
     char *body;
 };
 
+/* An activation's file that could not be written. See licraft/client/local/seat_store.py. */
+struct unsaved_file {
+    struct unsaved_file *next;
+    char id[ID_SIZE], mark[48]; /* `mark` is the fingerprint of the file that it replaces */
+    char *text;
+};
+
 /* A recorded seat whose checkin no server has confirmed. See checkout_records.c. */
 struct returned_seat {
     struct returned_seat *next;
@@ -1692,6 +1699,7 @@ struct client {
     struct seat *seats;
     struct cleanup *cleanups;
     struct returned_seat *returned;
+    struct unsaved_file *unsaved;
     unsigned long long events;
     int woken;
     int in_callback; /* `callback_thread` is running `on_lost` for `callback_seat` */
@@ -8593,6 +8601,33 @@ static int parse_saved(char *text, struct saved_seat *saved) {
     return saved->ticket && (saved->signed_text || !json_member(file, "signed"));
 }
 
+/* Remember `text`, which could not replace the `.seat` file of `saved`. This takes the text. */
+static void keep_unsaved(const struct client *client, const struct saved_seat *saved,
+                         struct text *text) {
+    struct unsaved_file **at = (struct unsaved_file **)(uintptr_t)&client->unsaved;
+    char mark[48];
+    file_fingerprint(client, saved->id, ".seat", mark);
+    if (*saved->mark && strcmp(saved->mark, mark)) return; /* another process has replaced it */
+    lock();
+    while (*at && strcmp((*at)->id, saved->id)) at = &(*at)->next;
+    if (*at || (*at = calloc(1, sizeof **at))) {
+        strcpy((*at)->id, saved->id), strcpy((*at)->mark, mark);
+        free((*at)->text);
+        (*at)->text = text->data, text->data = NULL;
+    }
+    unlock();
+}
+
+/* Append what `keep_unsaved` has for the file with `saved->mark`. Returns 0 if there is nothing. */
+static int read_unsaved(const struct client *client, const struct saved_seat *saved,
+                        struct text *into) {
+    lock();
+    for (const struct unsaved_file *file = client->unsaved; file; file = file->next)
+        if (!strcmp(file->id, saved->id) && !strcmp(file->mark, saved->mark)) add(into, file->text);
+    unlock();
+    return into->data && !into->failed;
+}
+
 /* Load one of an offline seat's files, and update its clock reading. Returns 0 if the file is
    corrupt or missing. */
 static int read_saved(const struct client *client, const char *id, const char *ending,
@@ -8602,7 +8637,8 @@ static int read_saved(const struct client *client, const char *id, const char *e
     memset(saved, 0, sizeof *saved);
     snprintf(saved->id, sizeof saved->id, "%s", id);
     int good = *file_fingerprint(client, id, ending, saved->mark) &&
-               read_file(seat_file_path(client, id, ending, path), &text) &&
+               (read_unsaved(client, saved, &text) ||
+                read_file(seat_file_path(client, id, ending, path), &text)) &&
                parse_saved(text.data, saved);
     free(text.data);
     if (good) update_reading(saved);
@@ -8739,6 +8775,8 @@ static int write_saved(const struct client *client, const struct saved_seat *sav
                    !strcmp(saved->mark, file_fingerprint(client, saved->id, ending, mark))) &&
                   rename_saved(client, saved->id, temporary, ending);
         if (!written) remove_file(path);
+        if (!written && !text.failed && is_activation(saved) && !strcmp(ending, ".seat"))
+            keep_unsaved(client, saved, &text);
     }
     free(text.data);
     return written;
@@ -9289,9 +9327,9 @@ static int renew_activation(struct session *session, const struct saved_seat *sa
     }
     if (!code && read_activation_ticket(&fresh, &seat, traits, why))
         code = why->code = LICRAFT_NOT_PROVED;
-    if (!code && save_grant(seat.client, &fresh, saved))
-        code = set_error(why, LICRAFT_FAILED, "its ticket cannot be saved in %s",
-                         seat.client->directory);
+    /* A ticket that cannot be saved is used from memory. */
+    if (!code && save_grant(seat.client, &fresh, saved) == LICRAFT_LOST)
+        code = set_error(why, LICRAFT_FAILED, "it was given back");
     free(seat.options);
     free_saved(&fresh);
     return code;
@@ -12146,6 +12184,10 @@ static void destroy_client(struct client *client) {
     for (struct cleanup *cleanup; (cleanup = client->cleanups); free(cleanup)) {
         client->cleanups = cleanup->next;
         free(cleanup->body);
+    }
+    for (struct unsaved_file *file; (file = client->unsaved); free(file)) {
+        client->unsaved = file->next;
+        free(file->text);
     }
     for (struct job *job; (job = client->jobs); free_job(job)) client->jobs = job->next;
     for (int i = 0; i < SETTINGS; i++) free(client->given[i]);

@@ -105,6 +105,49 @@ async def test_a_full_disk_does_not_keep_a_canceled_key_running(world):
 
 
 @activated()
+async def test_a_ticket_that_cannot_be_saved_is_used_until_a_refund(world):
+    world.sleep(31 * DAY_S)
+    with patch.object(OfflineSeatStore, "save", side_effect=InvalidRequest("the disk is full")):
+        async with world.open_client() as client, client.checkout("cad") as seat:
+            world.clock_error_s = -400 * DAY_S
+            await world.work(31 * DAY_S, seat)
+            assert seat.valid
+            assert len(world.requests) <= 32
+            world.command("refund 1")
+            await world.work(1.3 * DAY_S, seat)
+            assert seat.lost
+        assert (await world.run()).startswith("stopped")
+
+
+@activated()
+async def test_a_ticket_in_memory_ends_on_time_and_with_its_process(world):
+    world.sleep(31 * DAY_S)
+    with patch.object(OfflineSeatStore, "save", side_effect=InvalidRequest("the disk is full")):
+        async with world.open_client() as client, client.checkout("cad") as seat:
+            world.service = "down"
+            assert "is not available" in await world.run()
+            world.clock_error_s = -400 * DAY_S
+            await world.work(29.9 * DAY_S, seat)
+            assert seat.valid
+            world.sleep(0.2 * DAY_S)
+            await asyncio.sleep(30)
+            assert (seat.valid, seat.lost) == (False, False)
+            world.service = "up"
+            await asyncio.sleep(6)
+            assert seat.valid
+
+
+@activated()
+async def test_a_ticket_in_memory_keeps_its_limit_of_programs(world):
+    world.vendor.init("--feature cad --product one --option edition=one --option share_limit=1")
+    world.command("sell 2 --renews 1 --product one")
+    world.sleep(31 * DAY_S)
+    with patch.object(OfflineSeatStore, "save", side_effect=InvalidRequest("the disk is full")):
+        async with world.open_client() as client, client.checkout("cad"):
+            assert "other programs on this machine" in await world.run()
+
+
+@activated()
 async def test_a_loop_of_checkouts_sends_few_requests(world):
     for _ in range(60):
         assert await world.run(**PRO) == "stopped: this activation key does not have edition=pro"

@@ -84,9 +84,9 @@ static int renew_activation(struct session *session, const struct saved_seat *sa
     }
     if (!code && read_activation_ticket(&fresh, &seat, traits, why))
         code = why->code = LICRAFT_NOT_PROVED;
-    if (!code && save_grant(seat.client, &fresh, saved))
-        code = set_error(why, LICRAFT_FAILED, "its ticket cannot be saved in %s",
-                         seat.client->directory);
+    /* A ticket that cannot be saved is used from memory. */
+    if (!code && save_grant(seat.client, &fresh, saved) == LICRAFT_LOST)
+        code = set_error(why, LICRAFT_FAILED, "it was given back");
     free(seat.options);
     free_saved(&fresh);
     return code;

@@ -94,6 +94,13 @@ struct cleanup {
     char *body;
 };
 
+/* An activation's file that could not be written. See licraft/client/local/seat_store.py. */
+struct unsaved_file {
+    struct unsaved_file *next;
+    char id[ID_SIZE], mark[48]; /* `mark` is the fingerprint of the file that it replaces */
+    char *text;
+};
+
 /* A recorded seat whose checkin no server has confirmed. See checkout_records.c. */
 struct returned_seat {
     struct returned_seat *next;
@@ -236,6 +243,7 @@ struct client {
     struct seat *seats;
     struct cleanup *cleanups;
     struct returned_seat *returned;
+    struct unsaved_file *unsaved;
     unsigned long long events;
     int woken;
     int in_callback; /* `callback_thread` is running `on_lost` for `callback_seat` */

@@ -100,6 +100,10 @@ static void destroy_client(struct client *client) {
         client->cleanups = cleanup->next;
         free(cleanup->body);
     }
+    for (struct unsaved_file *file; (file = client->unsaved); free(file)) {
+        client->unsaved = file->next;
+        free(file->text);
+    }
     for (struct job *job; (job = client->jobs); free_job(job)) client->jobs = job->next;
     for (int i = 0; i < SETTINGS; i++) free(client->given[i]);
     free(client->about);

@@ -224,6 +224,33 @@ static int parse_saved(char *text, struct saved_seat *saved) {
     return saved->ticket && (saved->signed_text || !json_member(file, "signed"));
 }
 
+/* Remember `text`, which could not replace the `.seat` file of `saved`. This takes the text. */
+static void keep_unsaved(const struct client *client, const struct saved_seat *saved,
+                         struct text *text) {
+    struct unsaved_file **at = (struct unsaved_file **)(uintptr_t)&client->unsaved;
+    char mark[48];
+    file_fingerprint(client, saved->id, ".seat", mark);
+    if (*saved->mark && strcmp(saved->mark, mark)) return; /* another process has replaced it */
+    lock();
+    while (*at && strcmp((*at)->id, saved->id)) at = &(*at)->next;
+    if (*at || (*at = calloc(1, sizeof **at))) {
+        strcpy((*at)->id, saved->id), strcpy((*at)->mark, mark);
+        free((*at)->text);
+        (*at)->text = text->data, text->data = NULL;
+    }
+    unlock();
+}
+
+/* Append what `keep_unsaved` has for the file with `saved->mark`. Returns 0 if there is nothing. */
+static int read_unsaved(const struct client *client, const struct saved_seat *saved,
+                        struct text *into) {
+    lock();
+    for (const struct unsaved_file *file = client->unsaved; file; file = file->next)
+        if (!strcmp(file->id, saved->id) && !strcmp(file->mark, saved->mark)) add(into, file->text);
+    unlock();
+    return into->data && !into->failed;
+}
+
 /* Load one of an offline seat's files, and update its clock reading. Returns 0 if the file is
    corrupt or missing. */
 static int read_saved(const struct client *client, const char *id, const char *ending,
@@ -233,7 +260,8 @@ static int read_saved(const struct client *client, const char *id, const char *e
     memset(saved, 0, sizeof *saved);
     snprintf(saved->id, sizeof saved->id, "%s", id);
     int good = *file_fingerprint(client, id, ending, saved->mark) &&
-               read_file(seat_file_path(client, id, ending, path), &text) &&
+               (read_unsaved(client, saved, &text) ||
+                read_file(seat_file_path(client, id, ending, path), &text)) &&
                parse_saved(text.data, saved);
     free(text.data);
     if (good) update_reading(saved);
@@ -370,6 +398,8 @@ static int write_saved(const struct client *client, const struct saved_seat *sav
                    !strcmp(saved->mark, file_fingerprint(client, saved->id, ending, mark))) &&
                   rename_saved(client, saved->id, temporary, ending);
         if (!written) remove_file(path);
+        if (!written && !text.failed && is_activation(saved) && !strcmp(ending, ".seat"))
+            keep_unsaved(client, saved, &text);
     }
     free(text.data);
     return written;

@@ -316,7 +316,9 @@ class ActivationManager:
         try:
             await self.renew(saved.ticket.id)
         except LicraftError as error:
-            problem = str(error)
+            # A ticket that could not be saved is used from memory.
+            current = self._files.look(saved.ticket.id).saved
+            problem = "" if current and current.ticket != saved.ticket else str(error)
         is_slow = UNAVAILABLE in problem and self._files.clock.now() - began_s >= _SLOW_S
         is_slow &= not _IGNORES_RATE_LIMIT.get()  # A network that is starting is no hung service.
         # The cost is added afterward, so that programs that start meanwhile wait for the outcome.

@@ -33,6 +33,7 @@ from licraft.client.local.offline_errors import (
     is_checkout_ended,
     is_wrong_pool,
 )
+from licraft.client.local.seat_store import ClientSeatStore
 from licraft.client.proofs.license_terms import ANY_TERMS, LicenseTerms, RequiredTerms
 from licraft.client.proofs.proof import NOT_PROVED, is_bound_to
 from licraft.client.tasks import run_in_thread
@@ -51,7 +52,6 @@ from licraft.offline.saved_seats import (
     ASKED_SUFFIX,
     GIVEN_BACK,
     RETURNED,
-    OfflineSeatStore,
     SavedSeat,
     SeatFileStatus,
     SeatLocks,
@@ -140,7 +140,7 @@ class OfflineSeatManager:
         self._has_several_pools = has_several_pools
         self._clock = clock
         self._verifier = verifier
-        self.files = OfflineSeatStore(_MonotonicAndWallClock(clock))
+        self.files = ClientSeatStore(_MonotonicAndWallClock(clock))
         self._locked_by_token: dict[str, _LockedSeats] = {}
         self._next_verify_at = -math.inf  # Set when the pool was unreachable on the last attempt.
         self._pool_key = ""  # the pool's public key, as of the last offline checkout

@@ -88,6 +88,7 @@ class Customer:
     def __init__(self, program, home, name, stack):
         self.program, self.offline, self.clocks = program, home / "offline", home / "clocks"
         self.service, self.renewals, self.environ = "up", [], {}
+        self.launcher = []
         self.now_s = self.clock_error_s = 0
         self.clocks.write_bytes(bytes(16))
         server = stack.enter_context(ThreadingHTTPServer(("127.0.0.1", 0), Handler))
@@ -110,7 +111,7 @@ class Customer:
     def start(self, **settings):
         known = {"LICRAFT_OFFLINE": str(self.offline), "TEST_CLOCKS": str(self.clocks)}
         environ = os.environ | known | {"LICRAFT_SERVERS": ""} | self.environ
-        with closing(c.EventDriver([str(self.program)], environ)) as program:
+        with closing(c.EventDriver([*self.launcher, str(self.program)], environ)) as program:
             for name, value in {"vendor_key": self.vendor.public, **settings}.items():
                 assert not value or program.do("set", name, value.replace("\n", " ")) == "0"
             yield program
@@ -431,6 +432,25 @@ def test_a_program_that_exits_without_closing_refreshes_its_ticket(customer):
     with customer.keep_running() as program:
         program.do("exit")
     assert customer.read_file()["ticket"]["taken"] > taken
+
+
+@with_thread_sanitizer
+def test_a_ticket_that_cannot_be_saved_is_used_until_a_refund(customer):
+    customer.buy(1)
+    before = customer.read_file()
+    customer.launcher = ["sh", "-c", "trap '' XFSZ; ulimit -f 0; exec \"$0\""]
+    customer.wait(40)
+    with customer.keep_running() as program:
+        assert (customer.read_file(), len(customer.renewals)) == (before, 1)
+        customer.service = "down"
+        assert DOWN in customer.run()
+        customer.service = "up"
+        customer.wait(40)
+        assert program.held().held
+        customer.vendor.run("refund 1")
+        customer.wait(1.01)
+        wait_for(lambda: program.held().code == c.LOST, 10)
+    assert customer.run()
 
 
 def test_a_clock_that_was_reset_by_a_reboot_costs_one_request(customer):
