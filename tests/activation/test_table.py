@@ -6,15 +6,21 @@ so from then until day 45. `Purchase` is the oracle, and knows only what was pai
 """
 
 import asyncio
+import json
 import math
 import re
 import shutil
+from contextlib import closing
 from dataclasses import dataclass, replace
-from itertools import product
+from itertools import permutations, product
 
 import pytest
 
 from activation.world import DAY_S, HOUR_S, VM, World, describe
+from licraft.activation.directory import ServiceDirectory
+from licraft.activation.service import ActivationService
+from licraft.activation.store import Store
+from licraft.activation.web import respond
 from licraft.client import ClientError
 from licraft.testing.loop import run_virtual
 
@@ -51,6 +57,9 @@ class Customer:
         self.local_fault = ""
         """A pattern for why the machine cannot use any key."""
         self.may_run_anyway = False
+        self.entered = None
+        """The purchase for which the event has given the machine a ticket, if any."""
+        self.token = self.time_s = None
 
     async def buy(self, kind):
         world = self.world
@@ -107,6 +116,59 @@ class Customer:
         self.cancel()
         await self.renewal()
 
+    def send(self, route, ahead_s, **fields):
+        """Send a shop's request, whose time is that many seconds after the vendor's commands."""
+        world = self.world
+        self.token = self.token or world.command("token")
+        self.time_s = self.time_s or world.start.timestamp() + world.elapsed_s
+        timed = {} if ahead_s is None else {"time": self.time_s + ahead_s}
+        body = json.dumps({"order": "1", **timed, **fields}).encode()
+        with closing(Store(world.vendor.directory)) as store:
+            directory = ServiceDirectory(world.vendor.directory)
+            service = ActivationService(directory, store, lambda: self.time_s)
+            response = respond(service, "POST", f"/v1/{route}", body, f"Bearer {self.token}")
+        assert response.status == 200, response.body
+        return json.loads(response.body)
+
+    async def longer_fact(self):
+        self.send("terms", 2, expires=str(self.world.day(200)))
+        self.send("terms", 1, expires=str(self.world.day(3)))
+        self.bought = replace(self.bought, last_day=200, end="")
+
+    async def shorter_fact(self):
+        self.send("terms", 2, expires=str(self.world.day(9)))
+        self.send("terms", 1, expires=str(self.world.day(200)))
+        self.bought = replace(self.bought, last_day=9, end="")
+
+    async def upgrading_fact(self):
+        self.send("terms", 1, product="gold")
+        self.bought = replace(self.bought, edition="gold", version="2")
+        self.version = "2"
+
+    async def reversed_refund(self):
+        self.send("refunds", 1)
+        self.send("refund-reversals", 2)
+        self.send("refunds", 1)
+
+    async def leaked_key(self):
+        """This machine is a stranger's. The payer renews the key that has replaced its key."""
+        self.world.command("replace 1")
+        await self.renewal()
+        self.bought = replace(self.bought, end="key was replaced")
+
+    async def replaced_key(self):
+        """This machine is the payer's, who renews and enters the new key."""
+        await self.renewal()
+        self.key = self.send("replacements", None, replacement="a")["key"]
+        assert await self.world.activate(self.key) == ""
+        self.entered = self.bought
+
+    async def restored_replacement(self):
+        await self.replaced_key()
+        await self.restored_backup()
+        await self.renewal()
+        assert self.world.command("replace 1") == self.key
+
     async def renewed_code(self):
         key = self.world.vendor.directory.with_name("vendor.key")
         self.world.command(f"renew-codes --key {key}")
@@ -150,7 +212,8 @@ class Customer:
 EVENTS = (
     *("nothing", "renewal", "upgrade", "cancellation", "refund", "refunded_renewal", "revival"),
     *("renewed_code", "restored_backup", "renamed_machine", "reinstalled_machine", "deactivation"),
-    *("clock_behind", "clock_ahead"),
+    *("clock_behind", "clock_ahead", "longer_fact", "shorter_fact", "upgrading_fact"),
+    *("reversed_refund", "leaked_key", "replaced_key", "restored_replacement"),
 )
 _SETS_SERVICE_FIRST = ("reinstalled_machine", "deactivation")
 
@@ -231,11 +294,12 @@ async def play(world, key, event, kind, service):
     before = customer.bought
     if event in _SETS_SERVICE_FIRST:
         world.service = service
-    if event == "reinstalled_machine":
+    if event in ("reinstalled_machine", "replaced_key", "restored_replacement"):
         await application.close()
     await getattr(customer, event)()
     world.service = service
-    is_open = bool(application.seat) and event != "upgrade"
+    before = customer.entered or before
+    is_open = bool(application.seat) and event not in ("upgrade", "upgrading_fact")
     if not is_open:
         await application.open(customer.version)
 
@@ -272,7 +336,7 @@ async def play(world, key, event, kind, service):
     assert all(len(hosts) <= 1 for hosts in world.vendor.list_hosts().values())
 
 
-@pytest.mark.sweep(112)  # About every fifth cell, so each event meets each application and service.
+@pytest.mark.sweep(168)  # About every fifth cell, so each event meets each application and service.
 @pytest.mark.parametrize(
     ("key", "event", "kind", "service"), list(product(KEYS, EVENTS, APPLICATIONS, ("up", "down")))
 )
@@ -280,5 +344,38 @@ def test_cell(tmp_path, key, event, kind, service):
     async def main():
         with World(tmp_path).installed() as world:
             await play(world, key, event, kind, service)
+
+    run_virtual(main())
+
+
+@pytest.mark.parametrize(
+    "steps", list(permutations(("replace", "fact", "refund", "reverse"))), ids="-".join
+)
+def test_a_replacement_a_fact_and_a_reversal_arrive_in_any_order(tmp_path, steps):
+    """The payment is until day 40, and the fact says day 50. Only the payer runs, until then."""
+
+    async def main():
+        with World(tmp_path).installed() as world:
+            world.vendor.init("--feature cad --option edition=basic")
+            shop = Customer(world)
+            old = shop.send("orders", 0, expires=str(world.day(40)))["key"]
+            assert await world.activate(old) == ""
+            requests = {
+                "replace": ("replacements", None, {"replacement": "a"}),
+                "refund": ("refunds", 1, {}),
+                "fact": ("terms", 2, {"expires": str(world.day(50))}),
+                "reverse": ("refund-reversals", 3, {}),
+            }
+            for route, ahead_s, fields in map(requests.get, steps + steps[:2]):
+                new = shop.send(route, ahead_s, **fields)["key"]
+            world.sleep(DAY_S + HOUR_S)
+            await world.run(hold_s=10)
+            assert "key was replaced" in await world.run()
+            assert "key was replaced" in await world.activate(old)
+            assert await world.activate(new) == ""
+            world.sleep(49 * DAY_S)
+            assert await world.run() == "basic"
+            world.sleep(DAY_S)
+            assert f"key expired on {world.day(50)}" in await world.run()
 
     run_virtual(main())

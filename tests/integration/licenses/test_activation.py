@@ -11,7 +11,8 @@ from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing
 from datetime import timedelta
-from http.client import HTTPConnection
+from http.client import HTTPConnection, HTTPSConnection
+from urllib.parse import quote, urlsplit
 
 import pytest
 from integration.helpers import c_event_driver as c
@@ -196,6 +197,34 @@ def test_the_life_of_a_key(vendor, make_application, tmp_path, monkeypatch):
             age_ticket(1)
             assert application.use() == ""
     assert key[:11] not in (tmp_path / "nginx/access.log").read_text().upper()
+
+
+def test_a_shop_replaces_a_key_behind_nginx(vendor, make_application, tmp_path, monkeypatch):
+    def send(method, path, **fields):
+        body = json.dumps({"order": order, **fields}) if fields else None
+        with closing(HTTPSConnection(urlsplit(vendor.url).netloc, timeout=60)) as connection:
+            connection.request(method, f"/v1/{path}", body, {"Authorization": f"Bearer {token}"})
+            response = connection.getresponse()
+            assert (response.status, response.headers["Cache-Control"]) == (200, "no-store")
+            return json.load(response)["key"]
+
+    with behind_nginx(vendor, tmp_path / "nginx", monkeypatch):
+        vendor.init()
+        application, order = make_application(vendor), "2027/#1 ü"
+        token = vendor.run("token").stdout.strip()
+        with vendor.serve():
+            old = send("POST", "terms", time=time.time(), expires=str(today() + timedelta(99)))
+            assert application.activate(old) == ""
+            new = send("POST", "replacements", replacement=1)
+            assert send("GET", f"orders/{quote(order, safe='')}") == new != old
+            age_ticket(60)
+            assert "key was replaced" in application.use()
+            assert "key was replaced" in application.activate(old)
+            assert application.activate(new) == ""
+            assert application.use() == ""
+            assert application.deactivate() == ""
+            assert vendor.list_hosts() == {order: []}
+    assert new[:11] not in (tmp_path / "nginx/access.log").read_text()
 
 
 def test_a_pool_stays_and_no_checkout_waits_for_a_hung_service(

@@ -2,10 +2,15 @@
 
 import json
 import shutil
+from contextlib import closing
 
 import pytest
 from click.testing import CliRunner
 
+from licraft.activation.directory import ServiceDirectory
+from licraft.activation.service import ActivationService
+from licraft.activation.store import Store
+from licraft.activation.web import respond
 from licraft.cli.main import cli
 from licraft.client import Client
 from licraft.offline.saved_seats import OfflineSeatStore
@@ -42,3 +47,22 @@ def test_an_activated_machine_has_its_seat_and_can_renew_it(folder, sold):
     path = f"/v1/offline/{ticket.id}/renewal"
     fields = {"key": ticket.key, "machine": ticket.machine}
     assert activations.post(folder / "service", sold["time_s"] + 60, path, **fields)[0] == 200
+
+
+def test_a_key_can_be_replaced_and_changed_by_a_fact(folder, sold):
+    def run(*words):
+        words = ["vendor", "activation", *words, "--dir", str(folder / "service")]
+        return CliRunner().invoke(cli, words, catch_exceptions=False).stdout.strip()
+
+    def activate(key, host):
+        return activations.activate(folder / "service", sold["time_s"], key, host)
+
+    new = run("replace", "renewal")
+    assert "was replaced" in activate(sold["keys"]["full"], "ws2")[1]["detail"]
+    body = json.dumps({"order": "full", "time": sold["time_s"] + 60, "machines": 3}).encode()
+    header = f"Bearer {run('token')}"
+    with closing(Store(folder / "service")) as store:
+        directory = ServiceDirectory(folder / "service")
+        service = ActivationService(directory, store, lambda: sold["time_s"] + 60)
+        assert json.loads(respond(service, "POST", "/v1/terms", body, header).body)["key"] == new
+    assert [activate(new, f"ws{number}")[0] for number in range(4)] == [201, 201, 201, 409]
