@@ -173,4 +173,6 @@ async def _reacquire(
     assert checkout.request is not None
     request = msgspec.structs.replace(checkout.request, wait=choose_grace_s(checkout, grace_s))
     with report_queue_position(client, [checkout.feature], print_position):
+        if checkout.is_activation:  # Its service is asked, as well as any pool.
+            return await client._reacquire_local_seats(checkout, request, token)
         return await client._router.reacquire(checkout, request, token)
