@@ -45,7 +45,11 @@ class PendingBorrow:
     """How many of those seats are for waiting requests."""
     reason: BorrowReason
     since: int
-    """The queue key of its first request, or its own log index. The lowest is served first."""
+    """The queue key of its first request, or its own log index. The lowest is served first.
+
+    At the default priority, a queue key is the log index at which the request began to wait. Keys
+    are therefore comparable with log indexes and across servers (`server.seats.queue_order`).
+    """
     keeps_waiting: bool
     """Whether requests keep waiting after no server has more to lend."""
     leader_gave: bool = False
@@ -286,7 +290,7 @@ class FeatureSeats:
         self.pool_held -= count
         self._add_seats_at(destination, count)
 
-    def remove_allocation(self, server: str, available: Iterable[str]) -> bool:
+    def remove_allocation(self, server: str, reclaimable: Iterable[str]) -> bool:
         """Move all of a server's seats to the free pool, and return whether it had any.
 
         Seats that an administrator has asked to take out of service are removed instead of moved.
@@ -294,10 +298,11 @@ class FeatureSeats:
         count = self.allocations.get(server, 0)
         self.move(server, "", count)
         del self.allocations[server]
-        self.retire_excess_seats(available)
+        self.retire_excess_seats(reclaimable)
         return count > 0
 
-    # Adding and retiring seats. No client holds seats of the servers in `available`.
+    # Adding and retiring seats. `reclaimable` is always `PoolState.reclaimable_servers()`: the
+    # servers that never came up, or have been down for so long that no client holds their seats.
 
     def deploy_missing_seats(self, servers: Sequence[str]) -> int:
         """Put more seats in service until the feature has `desired_seats_in_service`.
@@ -320,7 +325,7 @@ class FeatureSeats:
         self.deployed += count
         return count
 
-    def retire_excess_seats(self, available: Iterable[str]) -> int:
+    def retire_excess_seats(self, reclaimable: Iterable[str]) -> int:
         """Take seats beyond the desired number out of service, and return how many.
 
         Only seats that no client can be holding are taken.
@@ -331,11 +336,11 @@ class FeatureSeats:
             count = max(0, min(self.free, too_many))
             self.free = self.free - count
             self.deployed = self.deployed - count
-        elif not available and not self.excess_seats:
+        elif not reclaimable and not self.excess_seats:
             return 0  # The usual case for up to 5,000 features when a license is installed.
-        for source in available:
+        for source in reclaimable:
             self.retire_scheduled_seats(source, self.retiring.get(source, 0))
-        for source in ("", *available):
+        for source in ("", *reclaimable):
             count = min(self.excess_seats, self._seats_at(source))
             self._add_seats_at(source, -count)
             self.deployed -= count
@@ -355,8 +360,12 @@ class FeatureSeats:
     def reinstate_retired_seats(self, count: int, destination: str) -> None:
         """Put seats that an administrator retired back in service.
 
-        Pending retirements, whose seats have not left service yet, are canceled first.
+        The caller must check that `count` is at most `licensed_plus_overdraft` minus
+        `desired_seats_in_service`, or unlicensed seats would enter service. Pending retirements
+        (`retiring`) are not affected.
         """
+        # Not `retired -= count`: after a license shrinks, `retired` can exceed the licensed seats,
+        # and lowering only that surplus would put no seat in service.
         self.retired = self.licensed_plus_overdraft - self.desired_seats_in_service - count
         missing = max(0, self.desired_seats_in_service - self.withheld - self.deployed)
         self.deployed += missing
@@ -423,15 +432,15 @@ class FeatureSeats:
             self._non_retiring_seats(name) < count for name, count in (self.target or {}).items()
         )
 
-    def rebalance_idle_seats(self, servers: Iterable[str], available: Sequence[str]) -> bool:
+    def rebalance_idle_seats(self, servers: Iterable[str], reclaimable: Sequence[str]) -> bool:
         """Move unused seats toward each server's target. Return whether any moved.
 
-        First, the `available` servers, whose seats no client can be holding, release their surplus
-        to the free pool. Then, if a change of the targets is still in progress, the free pool tops
-        up each of `servers` that is below its target.
+        First, the `reclaimable` servers, whose seats no client can be holding, release their
+        surplus to the free pool. Then, if a change of the targets is still in progress, the free
+        pool tops up each of `servers` that is below its target.
         """
-        moved = self.retire_excess_seats(available)
-        for name in available:
+        moved = self.retire_excess_seats(reclaimable)
+        for name in reclaimable:
             if count := self.above_target.get(name, 0):
                 self.move(name, "", count)
                 moved += count
@@ -569,7 +578,7 @@ class AllocationTable:
         self,
         entitlements: dict[str, Entitlement],
         servers: Sequence[str],
-        available: Sequence[str],
+        reclaimable: Sequence[str],
         *,
         new_file: bool = True,
         state_version: int = LATEST_STATE_VERSION,
@@ -580,7 +589,7 @@ class AllocationTable:
 
         Newly licensed seats are distributed among `servers`. Seats that are no longer licensed are
         removed immediately if no client can be holding them, which is true of the free pool and of
-        the `available` servers. Other servers give up such seats as clients check them in.
+        the `reclaimable` servers. Other servers give up such seats as clients check them in.
 
         An administrator's settings are preserved, except that a newly installed license file
         (`new_file`) may specify a new distribution. `overdraft(feature)` returns the policy's
@@ -597,7 +606,7 @@ class AllocationTable:
                 seats.overdraft = min(seats.overdraft, overdraft(feature))
             seats.withheld = withheld.get(feature, 0) if withheld and not seats.is_unlimited else 0
             seats.deploy_missing_seats(servers)
-            seats.retire_excess_seats(available)
+            seats.retire_excess_seats(reclaimable)
             if before != (seats.entitled, seats.status, seats.deployed):
                 changed.append(feature)
             has_settings = state_version >= KEEPS_SETTINGS_SINCE and (seats.retired or seats.limits)
