@@ -1,4 +1,9 @@
-"""Commands that move unused seats between the servers and the free pool."""
+"""Commands that move unused seats between the servers and the free pool.
+
+`BY` is the field that names the only server that may propose a command. `core.apply` enforces it,
+and ignores such a command if that server has gone down or restarted since. `STORED_AS` is a renamed
+command's name in the log, and `SINCE` is the first state version that has the command.
+"""
 
 from __future__ import annotations
 
@@ -45,6 +50,9 @@ class Release(Command):
     count of 0 declines a request to lend (`RequestLoan`). `leader` is true for the leader's own
     reply in its search for lenders.
 
+    `level` is the round of that search to which this replies: first `SPARE` seats, then all
+    `UNUSED` ones. `OFFERED` ranks below both, and means that nobody asked for the seats.
+
     `due` is true if the seats are released because `server` or the pool has too many. Another
     server may have released seats first, so only the excess that remains when the command is
     applied is released. `idle` is true if `server` has more than half of the unused seats.
@@ -86,7 +94,7 @@ class EndBorrow(Command):
     """End a server's request to borrow seats before it has been completely filled.
 
     Either the leader found no more seats (`exhausted`), or the borrowing server canceled the
-    request.
+    request. Both propose this command, so it has no `BY`. That is safe because it moves no seats.
     """
 
     feature: str
