@@ -37,12 +37,20 @@ class ReplicatedStateMachine(SyncObjConsumer):  # type: ignore[misc]  # PySyncOb
 
     @replicated  # type: ignore[untyped-decorator]  # PySyncObj has no types
     def execute(self, command: bytes) -> object:
-        """Apply a committed command at the next log index, and return its result."""
+        """Apply a committed command at the next log index, and return its result.
+
+        PySyncObj applies entries in log order, and advances `raftLastApplied` after each one. If
+        this raises, the index stays and the state may be partly changed, so the engine halts.
+        """
         index: int = self._syncObj.raftLastApplied + 1
         return self._state_machine.apply(index, command)
 
     def _serialize(self) -> bytes:
-        """Return the state after the last applied index, for a snapshot."""
+        """Return the state after the last applied index, for a snapshot.
+
+        PySyncObj takes the last applied entry in the same step. `replication.snapshot` stores both
+        in one file, and pairs that entry's index with these bytes for `_deserialize`.
+        """
         return self._state_machine.snapshot()
 
     def _deserialize(self, data: tuple[int, bytes]) -> None:
