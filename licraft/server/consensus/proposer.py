@@ -103,7 +103,8 @@ class Proposer:
         The future completes when this server has applied the command. It raises NotExecuted if the
         command will never take effect, for example because this server leaves service and reenters
         it first; TooLarge if the command does not fit in a log entry; and OutcomeUnknown if this
-        server stops before the outcome is known.
+        server stops before the outcome is known, or the engine raises an unexpected error. After
+        OutcomeUnknown the command may still take effect, so seats must stay set aside for it.
         """
         future = self._enqueue(command, self._queue)
         self._propose_next_entry()
@@ -198,7 +199,9 @@ class Proposer:
     def begin_incarnation(self, incarnation: int) -> None:
         """Restart command serial numbers at 1, because this server has reentered service.
 
-        Commands that are still pending from its earlier periods of service will never take effect.
+        Call this after applying the `ServerUp` that assigned `incarnation`. Commands that are still
+        pending never take effect: `core.apply` ignores their entry from here on, and if it had been
+        applied earlier, `on_entry_applied` or `on_snapshot_restored` would have resolved them.
         """
         self._cancel_commit_attempts()
         self._incarnation = incarnation
@@ -263,7 +266,11 @@ class Proposer:
         self._attempts.add_done_callback(self._on_commit_attempts_done)
 
     async def _retry_until_committed(self, data: bytes) -> None:
-        """Propose the same entry repeatedly until it is committed or has been applied locally."""
+        """Propose the same entry repeatedly until it is committed or has been applied locally.
+
+        `on_entry_applied` then clears `_entry`, even if the entry was rejected: `core.apply`
+        returns one outcome per command in every case, which is `STALE` for a rejected entry.
+        """
         while True:
             try:
                 await self._engine.propose(data, _ATTEMPT_S)
@@ -279,6 +286,8 @@ class Proposer:
         fault = attempts.exception()
         if fault is not None:
             log.error("an entry was not committed", exc_info=fault)
+            # The state accepts a gap in the serial numbers, and ignores this entry if it is
+            # committed after the next one.
             self._fail_current_entry(OutcomeUnknown, f"the engine failed: {fault!r}")
             self._propose_next_entry()
 
