@@ -187,7 +187,13 @@ class GrantManager:
         return self.allocation(feature) - self.unconfirmed.get(feature, 0)
 
     def grantable_seats(self, queue: FeatureQueue) -> int:
-        """Return the number of seats that may be granted or lent right now."""
+        """Return the number of seats that may be granted or lent right now.
+
+        Safety needs only the allocation, the seats in use and `set_aside`. The rest decides who is
+        served first: `is_resuming` keeps seats for clients that lost theirs in an outage,
+        `placeholder_seats` for requests that await another feature, and a site's `turns` (see
+        `try_grant`) for the requests that are next among all pools.
+        """
         self.refresh_allocation(queue)
         if queue.is_resuming:
             return 0
@@ -203,7 +209,10 @@ class GrantManager:
         return max(0, queue.allocation - taken - queue.count_kept_ahead(order))
 
     def unused_seats(self, queue: FeatureQueue) -> int:
-        """Return how many allocated seats are neither in use nor held for a request or a peer."""
+        """Return how many allocated seats are neither in use nor held for a request or a peer.
+
+        Unlike `grantable_seats`, this ignores whose turn it is: it says what is safe to give up.
+        """
         in_use = self.ledger.in_use.get(queue.feature, 0)
         return max(0, self._usable_allocation(queue.feature) - in_use - queue.set_aside)
 
@@ -264,7 +273,10 @@ class GrantManager:
         client: ClientIdentity,
         details: TokenDetails | None = None,
     ) -> LedgerCheckout | None:
-        """Grant a request now, or return None if others are waiting or too few seats are unused."""
+        """Grant a request now, or return None if others are waiting or too few seats are unused.
+
+        The caller must have checked the lease (`check_can_grant`), with no `await` since.
+        """
         is_short = count and (
             queue.ready or count > self.grantable_seats(queue) or queue.turns is not None
         )
@@ -283,7 +295,10 @@ class GrantManager:
         details: TokenDetails | None,
         wait: FinishedWait | None,
     ) -> LedgerCheckout:
-        """Grant the seats that were held for a request, after its `wait` if it had one."""
+        """Grant the seats that were held for a request, after its `wait` if it had one.
+
+        The lease may have expired meanwhile, so the caller must check it again, as for `try_grant`.
+        """
         queue.set_aside -= count
         granted = self.grant(queue.feature, id, count, client, details)
         if wait is not None and wait.seconds:
@@ -389,6 +404,10 @@ class GrantManager:
         """Add a checkout to the ledger under an existing token.
 
         The checkout token may have been issued before this server last reentered service.
+
+        The record and the peak are only buffered here. `LicenseServer.flush_ledger` writes them
+        before any response is sent. If the record cannot be written, the grant stands and the file
+        is deleted, so that a restart does not trust it. If that fails too, the server stops.
         """
         checkout = StoredCheckout(id, feature, count, token, since_s or self._clock.wall())
         if product is not None:
@@ -533,7 +552,9 @@ class GrantManager:
             self._events.record_checkout_end(checkout, EventKind.EXPIRED)
             self._queue_change_for_leader(checkout.id, None)
             freed[checkout.feature] = self.queue(checkout.feature)
-        self.tombstones.flush()  # The tombstones must be written before the ledger drops these.
+        # The ledger file only buffers the ends until its next flush, so the tombstones are written
+        # first. After a crash, a checkout in neither file would count as checked in, not as lost.
+        self.tombstones.flush()
         for queue in freed.values():
             self.serve_queue(queue)
         return self.ledger.has_more_to_expire(now, duration_s)
@@ -607,7 +628,11 @@ class GrantManager:
             self._queue_change_for_leader(id, newer)
 
     def abort_handover(self, id: str) -> None:
-        """Restore a checkout whose handover failed, as if it had just been renewed."""
+        """Restore a checkout whose handover failed, as if it had just been renewed.
+
+        Call this only if the command was never proposed, was applied without effect, or raised
+        NotExecuted (see `transfer`). After a timeout or OutcomeUnknown, it may still take effect.
+        """
         checkout = self.ledger.finish_handover(id)
         if checkout is not None and self.ledger.get(id) is None:
             # Another checkout with this id may have started and ended in the meantime.
@@ -696,13 +721,20 @@ class GrantManager:
 
         Unless the file has earlier times, they count as renewed at `renewed_s`, by default now. The
         ledger file for this period is started later by `maintain_ledger_file`.
+
+        `StatusTransitionHandler.on_server_up` calls, in this order: `take_saved_ledger`;
+        `drop_all_checkouts` if the seats were reclaimed; this method; `complete_handover` for the
+        checkouts that peers adopted, which `saved_ledger` still lists; and `start_recovery` if
+        checkouts may be missing.
         """
         if not self.incarnation:
             self._loaded_s = self._clock.now()
-            unseen = saved_ledger is None and self._loaded_ledger.moved_index < moved_index
-            is_partial = unseen or self._loaded_ledger.lost_renewed_s is not None
+            missed_moves = saved_ledger is None and self._loaded_ledger.moved_index < moved_index
+            was_recovering = self._loaded_ledger.lost_renewed_s is not None
+            is_missing_checkouts = missed_moves or was_recovering
             self.tombstones.start_incarnation(
-                incarnation, has_full_ledger=self._is_loaded_ledger_complete and not is_partial
+                incarnation,
+                has_full_ledger=self._is_loaded_ledger_complete and not is_missing_checkouts,
             )
         for checkout in self._loaded_ledger.checkouts if saved_ledger is None else ():
             self.tombstones.mark_lost(checkout.id)
