@@ -211,7 +211,12 @@ class Borrower:
         future.add_done_callback(partial(self._on_borrow_committed, queue, queue.borrow))
 
     def _count_former_holders_need(self, queue: FeatureQueue, seats: FeatureSeats) -> int:
-        """Return the seats to borrow for former holders, if limits might keep those from them."""
+        """Return the seats to borrow for former holders, if limits might keep those from them.
+
+        A former holder is a client whose seats expired during an outage (see `FormerHolders`). It
+        may return to another server than the one that has its seats, so caps and floors must not
+        keep the two apart. Those limits only decide where seats are, never how many exist.
+        """
         if not seats.limits or self._grants.state.version < server_absence.SINCE:
             return 0
         return sum(waiter.count for waiter in queue.ready if waiter.entry.former_checkout)
@@ -248,6 +253,9 @@ class Borrower:
         if self._find_pending_borrow(queue, borrow) is None:
             queue.borrow = None
         self._grants.serve_queue(queue)
+        # A peer that had already answered "none" may have received spare seats since, so search
+        # again before denying. The second search can miss seats too, but that costs only a denial,
+        # whereas unlimited repeats could delay the response for as long as seats keep moving.
         missed_seats = exhausted and borrow.may_miss_seats and bool(queue.ready)
         queue.is_search_repeated = missed_seats and not queue.is_search_repeated
         if queue.is_search_repeated:
