@@ -123,8 +123,10 @@ class Lender:
         ) > 0:
             self._propose_release(queue, due, "", "", LendLevel.OFFERED, due=True)
         for borrow in sorted(seats.pending.values(), key=lambda b: (b.since, b.server)):
+            # While the leader is searching, it will ask this server. Local requests would have
+            # taken the seats by then, so if any are waiting, offer seats to an earlier borrow now.
             if not (borrow.exhausted or queue.ready):
-                continue  # The leader is still searching for this borrow, and will ask this server.
+                continue
             if count := min(borrow.need, self._seats_available_for(queue, seats, borrow)):
                 self._propose_release(queue, count, borrow.server, borrow.id, LendLevel.OFFERED)
         return queue.set_aside > before
@@ -208,6 +210,9 @@ class Lender:
         )
         grants = self._grants
         incarnation = self._grants.incarnation
+        # The callback needs no outcome: it runs only once this server has applied the `Release`, or
+        # the command can no longer take effect. Either way, the allocation here is up to date. A
+        # crash forgets `set_aside`, but `core.apply` ignores entries from before a restart.
         release = propose_seat_transfer(
             self._context.proposer,
             command,
