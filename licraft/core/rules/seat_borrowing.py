@@ -44,6 +44,8 @@ def open_borrow(state: PoolState, command: Borrow, events: list[Event]) -> Comma
     Normally the request is filled immediately from seats that nobody holds, and any remainder stays
     pending. The exception is a request made for a client whose own server failed. Such a request
     stays pending in full, because the leader must first get the chance to lend its own seats.
+    That is the documented order of sources (`docs/reference/servers.rst`). Safety does not depend
+    on it.
     """
     seats = state.table.features.get(command.feature)
     server = state.servers.get(command.server)
@@ -82,11 +84,16 @@ def open_borrow(state: PoolState, command: Borrow, events: list[Event]) -> Comma
 
 @rule_for(Release)
 def release_seats(state: PoolState, command: Release, events: list[Event]) -> CommandOutcome:
-    """Move the seats that a server gives up to the free pool or to a borrowing server."""
+    """Move the seats that a server gives up to the free pool or to a borrowing server.
+
+    The log entry carries the incarnation, so `core.apply` drops a `Release` from before a restart.
+    """
     seats = state.table.features.get(command.feature)
     lender = state.servers.get(command.server)
     if seats is None or lender is None or not lender.is_active or command.count < 0:
         return NO_EFFECT
+    # The lender has set these seats aside, and no peer can lower an active server's allocation, so
+    # a correct `count` always fits. The clamp is there because a rule must never raise.
     count = min(command.count, seats.allocations.get(command.server, 0))
     if command.to:
         return _release_seats_to_borrower(state, seats, command, count, events)
@@ -306,6 +313,8 @@ def _transfer_seats_to_borrower(
     if not count:
         return 0
     if pending.ignores_limits:
+        # These seats follow their former holders, even where borrowing is switched off. They could
+        # then never be borrowed back, so this also schedules their return for when they are unused.
         server_absence.move_held_seats(state, seats, lender, pending.server, count)
     else:
         seats.move(lender, pending.server, count)
