@@ -236,6 +236,10 @@ class LeaderDuties:
 
         A running peer must renew its lease in time, or it is marked as down. A peer that is down
         must come back up in time, or its seats are reclaimed.
+
+        Each command names the renewal or the failure that was timed, and has no effect if a later
+        one was committed. It is therefore safe even from a deposed or lagging leader. Only a
+        follower loads a snapshot, so `_since_s` is later than any renewal that a snapshot hid.
         """
         state = self._context.state
         for server in state.servers.values():
@@ -253,6 +257,11 @@ class LeaderDuties:
         """Propose deleting old records of checkouts that moved between servers.
 
         A record is needed only while a client may still hold a checkout token from before the move.
+        That is one `ttl`: the old server stopped renewing before the move, and a renewal by the new
+        one returns the new token. A client that misses that response is not renewed either.
+
+        An old server that lags applies the move before `ForgetMoves`. If a snapshot hides both, its
+        `ServerState.moved_index` shows that it missed a move, and it stops trusting its ledger.
         """
         state = self._context.state
         now = self._context.now()
@@ -329,6 +338,8 @@ class LeaderDuties:
                 continue
             peer = MemberId.parse(status.member_ids.get(server.name, server.name))
             if peer.generation == server.generation and peer.directory_id != server.directory_id:
+                # A name that was removed and added again is a new generation. Tie it to one data
+                # directory before it votes, or two directories could vote as the same Raft node.
                 yield BindServer(server.name, peer.generation, peer.directory_id)
             elif server.name in status.caught_up:
                 yield PromoteServer(server.name)
