@@ -137,10 +137,16 @@ class FailoverHandler:
         confirm: Mapping[str, int],
         waited_s: float = 0.0,
     ) -> HeartbeatResult | Awaitable[HeartbeatResult]:
-        """Bring a checkout to this server, or find that it is already here or has ended."""
+        """Bring a checkout to this server, or find that it is already here or has ended.
+
+        The order matters. A local checkout comes first, so that a repeated heartbeat takes no more
+        seats. A running owner comes before this server's tombstones, because it knows best whether
+        the checkout has ended. The tombstones come before every path that has no owner to ask.
+        """
         self._duplicates.note_failover(fields.id)
         known = self._sharing.find_by_old_token(fields)
         token = heartbeat.token
+        # The next checks for an end are about one client of a shared checkout, which may live on.
         if known is not None and self._grants.tombstones.is_permanently_ended(token):
             return HeartbeatResult(fields.id, "lost", code=DenialCode.REMOVED)
         if known is not None:
@@ -154,15 +160,18 @@ class FailoverHandler:
         owner = self._owning_peer(fields)
         if owner is not None and owner.is_active:
             return self._request_handover(fields, heartbeat.nonce, owner.name, waited_s)
+        # This one also covers the end of the whole checkout.
         if self._sharing.end_state(fields) is EndState.FINAL:
             return HeartbeatResult(fields.id, "lost", code=DenialCode.REMOVED)
-        if not self._locate_checkout(fields):
+        if not self._locate_checkout(fields):  # The pool holds its seats: offline, or in a booking.
             if self._job_steps.may_reacquire(fields):
                 return self._reacquire_job_step_seats(fields)
             return HeartbeatResult(fields.id, "lost", code=DenialCode.REMOVED)
         if self._lease.recovery_remaining_s() and self._locate_checkout(fields) == self._server:
             return self._restore_from_token(fields, token, confirm)
         if owner is not None and _can_adopt_from(owner) and self._is_paid_for(fields, owner.name):
+            # A client does not confirm a checkout that it has checked in. A revocation is known
+            # here only from the owner's report, so one just before the failure can be missed.
             if confirm.get(fields.id) != owner.down_index:
                 return HeartbeatResult(fields.id, "confirm", down_index=owner.down_index)
             return self._adopt_checkout(fields, owner.name, owner.down_index)
@@ -276,6 +285,9 @@ class FailoverHandler:
         """Build the heartbeat result for a checkout that has moved to this server.
 
         The result is `pending` if the checkout has ended since it moved.
+
+        A full `ttl` is safe after a wait: `reissue_token` renews the checkout, and
+        `HeartbeatCheckinHandler` checks the lease again before it responds.
         """
         known = self._sharing.find_by_old_token(fields)
         if known is None:
@@ -325,6 +337,8 @@ class FailoverHandler:
         self, fields: TokenFields, nonce: str
     ) -> HeartbeatResult | Awaitable[HeartbeatResult]:
         """Convert a heartbeat for a lost checkout into a request for new seats."""
+        # `may_return_seats` means that this server has a lease and knows which seats are unused.
+        # `may_grant` would also exclude a draining server, which `SeatAcquirer` checks by itself.
         if self._grants.has_moved_away(fields.id) or not self._lease.may_return_seats():
             return self._build_pending_result(fields)
         if self._job_steps.may_reacquire(fields):
