@@ -48,6 +48,9 @@ def hand_over_checkout(state: PoolState, command: HandOver, events: list[Event])
     """Move a checkout to the server that asked to take it over.
 
     The checkout does not move if that server has restarted since it asked.
+
+    The issuer needs no such check. It proposed this command, so `core.apply` drops it once the
+    issuer is marked as down, which is before any `Adopt` of the same checkout.
     """
     issuer = state.servers.get(command.issuer)
     server = state.servers.get(command.server)
@@ -56,9 +59,11 @@ def hand_over_checkout(state: PoolState, command: HandOver, events: list[Event])
     if not _is_active_and_not_restarted(server, command.server_incarnation) or server.removing:
         return NO_EFFECT
     if not command.count and command.product is None:
+        # The issuer does not have the checkout. The event is its reply to the waiting server.
         events.append(_make_checkout_moved_event(command))
         return DONE
     if len(issuer.moved_checkouts) >= MAX_MOVE_HISTORY:
+        # The checkout stays with a running server. Refusing an adoption would cost the seat.
         return NO_EFFECT
     return _move_checkout(state, command, issuer, server, events)
 
@@ -74,6 +79,10 @@ def adopt_checkout(state: PoolState, command: Adopt, events: list[Event]) -> Com
     2. The pool has not reclaimed the failed server's seats.
     3. The failed server still had the checkout when it went down. The client cannot confirm
        this, because a checkout can move without the client's knowledge.
+       `moved_checkouts` has every move that matters: the leader forgets one only after its old
+       token has expired, and none while the server is down and not reclaimed.
+
+    The adopting server proposed this command, so `core.apply` has checked its incarnation.
     """
     issuer = state.servers.get(command.issuer)
     server = state.servers.get(command.server)
@@ -126,6 +135,10 @@ def record_checkout_move(
     Either server is None if the checkout moved from or to the pool itself, which holds offline and
     booked seats. `adopted` means that the checkout was taken over while `issuer` was down, so
     `issuer` learns of the move only when it comes back up.
+
+    A server trusts its ledger only if it reflects the moves up to `moved_index`. An adoption does
+    not advance the issuer's index, because `ServerCameUp` lists the adopted checkouts. Otherwise,
+    the issuer would discard a complete ledger when it returns, and go into recovery.
     """
     if issuer is not None:
         issuer.moved_checkouts[id] = (server.name if server is not None else "", state.index)
