@@ -108,6 +108,10 @@ class _OutgoingHeartbeat(Struct):
     A server may ask the client to confirm before it adopts (takes over) checkouts from another
     server. `confirm` is that confirmation: it maps each checkout ID to the log index that the
     server specified.
+
+    The client may connect to several servers at once, and `gate` lets the request go only to the
+    first that accepts. `gate.owner` is that server, which need not own the checkouts, and
+    `gate.entered` completes when it is chosen.
     """
 
     batch: list[HeartbeatSchedule]
@@ -403,13 +407,13 @@ class HeartbeatSender:
             renewal for renewal in attempt.drop_ended_checkouts() if confirm and renewal in confirm
         ]
         if confirm and batch:
-            heartbeat = self._build_heartbeat(batch, {r.hold.id: confirm[r] for r in batch})
+            confirmation = self._build_heartbeat(batch, {r.hold.id: confirm[r] for r in batch})
             if not self._server_selector.is_direct(outcome.url):
-                attempt.confirm.update(heartbeat.confirm)
-            outcome = await self._make_heartbeat_request_function(attempt, heartbeat)(
-                outcome.url, heartbeat.gate
+                attempt.confirm.update(confirmation.confirm)
+            outcome = await self._make_heartbeat_request_function(attempt, confirmation)(
+                outcome.url, confirmation.gate
             )
-            confirm = self._apply_response(attempt, heartbeat, outcome)
+            confirm = self._apply_response(attempt, confirmation, outcome)
         if confirm is None:
             return _HeartbeatOutcome.NO
         for renewal in [renewal for renewal in confirm if renewal in attempt.waiting]:
@@ -505,6 +509,7 @@ class HeartbeatSender:
                 continue
             attempt.waiting.pop(renewal, None)
             if helps:
+                # How long `licraft exec` keeps a job suspended. It never extends the validity.
                 renewal.hold.pool_grace_s = response.grace
                 self._apply_delivered_code(renewal.hold, response, result)
             if self._apply_renewal_result(renewal, url, outcome.sent_at, result):
@@ -538,6 +543,8 @@ class HeartbeatSender:
         if result.status in HELPED:
             self._handle_renewed_result(renewal, url, sent_at, result)
         elif result.status == "lost" and checkout.unanswered_proof_request is None:
+            # While a request to replace the checkout is unanswered, `lost` may just mean that it
+            # succeeded. `proof_renewal` then repeats it, and the seat still expires on time.
             detail = _LOSS_MESSAGES_BY_CAUSE.get(result.cause or "", "")
             checkout.mark_lost(result.code or "lost", detail)
         elif result.status == "pending":
@@ -550,6 +557,12 @@ class HeartbeatSender:
     def _handle_renewed_result(
         self, renewal: HeartbeatSchedule, url: str, sent_at: float, result: HeartbeatResult
     ) -> None:
+        """Extend a checkout from `sent_at`, which precedes the server's receipt of the request.
+
+        Each request has its own `sent_at`, taken before it connects and kept if it is repeated. A
+        late response undoes nothing: `mark_renewed` ignores an older `sent_at`, and a move replaces
+        the token, so `_apply_response` drops the former owner's result.
+        """
         checkout = renewal.hold
         ttl_s = result.ttl if result.ttl is not None and 0 < result.ttl <= MAX_TTL_S else None
         if checkout.terms is not None:
