@@ -12,6 +12,7 @@ extensions = [
     "sphinxcontrib.httpdomain",
     "licraft_reference",
     "code_references",
+    "search_keywords",
 ]
 autodoc_member_order = "bysource"
 autodoc_preserve_defaults = True
@@ -27,6 +28,7 @@ html_theme = "furo"
 html_title = f"licraft {release}"
 html_static_path = ["_static/code-references.css"]
 html_css_files = ["code-references.css"]
+html_search_scorer = str(Path(__file__).parent / "_ext/search_scorer.js")
 html_copy_source = False
 html_show_copyright = False
 html_show_sphinx = False
