@@ -145,7 +145,7 @@ def check_demo() -> None:
 
 
 def check_readme() -> None:
-    """Run the README's application, and then its single server."""
+    """Run the README's application, and then its single server, with a license."""
     os.environ["LICRAFT_SERVERS"] = DEMO_SERVERS[0]
     readme = (ROOT / "README.rst").read_text("utf-8")
     program = re.search(r"code-block:: python\n\n((?:   .*\n|\n)+)", readme)
