@@ -147,6 +147,8 @@ class BackupChooser:
             own_files.delete_temporary(self._layout.pool)
         if candidate.state.pool_key not in public_pool_keys(files):
             return f"its {POOL_SECRET_FILE} is not the key of the pool"
+        if changed := cold_backup.find_changed_token_files(candidate.path, files):
+            return f"{changed[0]} has changed since the backup was made, and may be missing a token"
         return ""
 
     def _check_files(self, directory: Path, candidate: Candidate) -> None:

@@ -5,6 +5,7 @@ Only a running server can make an ordinary backup, so `setup --uninstall` falls 
 
 from __future__ import annotations
 
+import hashlib
 import os
 import shutil
 import time
@@ -15,10 +16,12 @@ from pathlib import Path
 
 from licraft.cli.common.terminal.errors import CommandError
 from licraft.cli.deploy import own_files
+from licraft.cli.deploy.release import parse_checksums
 from licraft.cli.setup.backup_space import TIME_FORMAT
 from licraft.cli.setup.layout import read_own_server, stage_directory
 from licraft.cli.setup.services import copy_data, copy_file
-from licraft.provisioning.directory_backup import back_up_directory, unpack_files
+from licraft.provisioning.archive import CHECKSUM_FILE
+from licraft.provisioning.directory_backup import DirectoryBackup, back_up_directory, unpack_files
 
 SUFFIX = ".cold-backup"
 POOL_DIR = "pool"
@@ -40,9 +43,34 @@ def write_cold_backup(pool: Path, data: Path, directory: Path) -> Path:
     )
     path = next(each for each in paths if not os.path.lexists(each))
     with stage_directory(path) as staged:
-        unpack_files(back_up_directory(pool)[0].files, staged / POOL_DIR)
+        saved = back_up_directory(pool)[0]
+        unpack_files(saved.files, staged / POOL_DIR)
+        lines = (f"{digest}  {name}\n" for name, digest in _hash_token_files(saved).items())
+        (staged / CHECKSUM_FILE).write_bytes("".join(lines).encode())
         copy_data(data, staged / DATA_DIR)
     return path
+
+
+def find_changed_token_files(path: Path, files: DirectoryBackup) -> list[str]:
+    """Return which token files among a cold backup's `files` differ from when it was written.
+
+    Only a checksum shows that such a file has lost a line. Release 1.1 wrote none.
+    """
+    with suppress(ValueError):
+        written = parse_checksums(own_files.read_file(path / CHECKSUM_FILE) or b"")
+        return [
+            name for name, now in _hash_token_files(files).items() if written.get(name, now) != now
+        ]
+    return []
+
+
+def _hash_token_files(files: DirectoryBackup) -> dict[str, str]:
+    return {
+        f"{POOL_DIR}/{name}": hashlib.sha256(files.get_content(name)).hexdigest()
+        for named in files.named.values()
+        for key, name in named.items()
+        if name and key.startswith("tokens.")
+    }
 
 
 def read_time(path: Path) -> datetime | None:

@@ -26,6 +26,7 @@ from support.runner.builds import build_shared
 
 from licraft.cli.main import cli
 from licraft.cli.setup.backup_choice import read_stopped_server
+from licraft.cli.setup.cold_backup import write_cold_backup
 from licraft.cli.setup.layout import Layout
 from licraft.cli.setup.services import stop_local_server
 from licraft.provisioning.backup_archive import ArchivedFile, read_archive, write_archive
@@ -243,8 +244,8 @@ def test_a_backup_is_skipped_if_a_server_would_not_start_with_it(prepare, previe
     for name, condition in itertools.product(names, ["damaged", "truncated", "missing"]):
         if (name, condition) == ("pool/setup.json", "missing"):
             continue  # It has defaults.
-        if name.endswith(".token") and condition == "truncated":
-            continue  # A shorter token is a token.
+        if name.endswith(".token") and (kind, condition) == ("daily", "truncated"):
+            continue  # It was that short before the backup, and a shorter token is a token.
         if kind == "cold":
             spoil_file(newest / name, condition)
         else:  # The file was damaged while the server ran.
@@ -260,6 +261,23 @@ def test_a_backup_is_skipped_if_a_server_would_not_start_with_it(prepare, previe
             path.write_bytes(content)
     assert wrong == []
     assert f"restoring {newest}," in preview(machine, newest.parent)
+
+
+@pytest.mark.gate
+def test_a_cold_backup_that_has_lost_a_whole_token_is_the_last_resort(prepare, preview):
+    machine, (*_, older, cold) = prepare("today", "cold", "same")
+    tokens = machine.layout.pool / "client.token"
+    first = tokens.read_text()
+    tokens.write_text(f"{first}{'a' * 43}\n")
+    shutil.rmtree(cold)
+    pool = machine.layout.pool
+    cold = write_cold_backup(pool, pool / "data/alpha", older.parent)
+    assert f"restoring {cold}," in preview(machine, cold.parent)
+    (cold / "pool/client.token").write_text(first)
+    printed = preview(machine, cold.parent)
+    assert f"skipping a file: {cold} is damaged: pool/client.token has changed" in printed
+    assert f"restoring {older}," in printed
+    assert f"restoring {cold}," in preview(machine, cold)
 
 
 @pytest.mark.gate
