@@ -220,6 +220,30 @@ async def test_clients_of_a_shared_seat_with_different_limits_have_their_own_tim
         await SimulatedHolder(pool, "bob").start()
 
 
+async def test_clients_with_different_limits_cannot_keep_a_seat_in_turn(pool):
+    async with pool:
+        longer = RULE.replace("everyone", "bob").replace("60s", "80s")
+        holder = await share_a_seat(pool, "host", longer + RULE)
+        seat = holder.seat.id
+        # They join every 24 s. For the last two, the seat is older than their limit.
+        for user, ends_in in [("bob", 80), ("ann", 60), ("bob", 80), ("ann", 56), ("bob", 32)]:
+            earlier, holder = holder, await SimulatedHolder(pool, user).start("beta")
+            assert (holder.seat.id, holder.seat.ends_in) == (seat, pytest.approx(ends_in, abs=2))
+            await pool.checkin("alpha", earlier.token)
+            await run(24, [holder], "gamma")
+        await run(16, [holder], "gamma")
+        assert (holder.lost[0], bool(holder.warnings)) == ("time_limit", True)
+        assert (await SimulatedHolder(pool).start()).seat.ends_in == pytest.approx(60, abs=1)
+
+
+async def test_a_client_beside_an_exempt_one_gets_its_full_time_on_an_old_seat(pool):
+    async with pool:
+        first = await share_a_seat(pool, "host", RULE.replace("everyone", "bob"))
+        await run(60, [first], "alpha")
+        second = await SimulatedHolder(pool, "bob").start("beta")
+        assert (second.seat.id, second.seat.ends_in) == (first.seat.id, pytest.approx(60, abs=1))
+
+
 async def test_a_step_of_a_booking_has_no_limit(pool):
     async with pool:
         await pool.install({"cad": 1})

@@ -250,7 +250,7 @@ class SharedSeatManager:
         mark = structs.replace(join.mark or self._new_mark(""), rule=tuple(join.names))
         term = join.term
         if term is not None and join.is_term_new:
-            term = self._time_limits.term_for_sharer(term, self._iter_clients(seat))
+            term = self._time_limits.term_for_sharer(term, seat, [*self._iter_clients(seat)])
         details = TokenDetails(
             *join.details, term, key, is_proved, None, mark, join.address, signer
         )

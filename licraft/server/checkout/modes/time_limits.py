@@ -8,8 +8,9 @@ has an end time.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Sequence
 from dataclasses import dataclass
+from math import inf
 
 from msgspec import structs
 
@@ -88,11 +89,14 @@ class TimeLimitTracker:
         rule = self._policy_evaluator.find_rule(VERB, feature, request.client, now, name)
         return self._make_term(rule, now)
 
-    def term_for_sharer(self, own: CheckoutTerm, others: Iterable[TokenFields]) -> CheckoutTerm:
+    def term_for_sharer(
+        self, own: CheckoutTerm, seat: LedgerCheckout, others: Sequence[TokenFields]
+    ) -> CheckoutTerm:
         """Return the term of a client that joins the `others` on a seat.
 
-        It continues the latest running timer with the same limit. Otherwise, clients that use the
-        seat in turn could keep it forever.
+        It continues the latest running timer with the same limit. If there is none, and the seat is
+        already older than its limit, it ends no later than the others. Without these two rules,
+        clients that use the seat in turn could keep it forever.
         """
         if not own.time_s:
             return own
@@ -102,7 +106,12 @@ class TimeLimitTracker:
             if each.term is not None and each.term.time_s == own.time_s
         }
         running = (since_s for since_s, each in alike.items() if (self.seconds_left(each) or 0) > 0)
-        return structs.replace(own, since_s=max(running, default=own.since_s))
+        since_s = max(running, default=None)
+        if since_s is None and own.since_s - seat.granted_at_s >= own.time_s:
+            times_s = map(self.seconds_left, others)
+            left_s = max((inf if each is None else each for each in times_s), default=inf)
+            since_s = own.since_s - max(0.0, own.time_s - left_s)
+        return own if since_s is None else structs.replace(own, since_s=since_s)
 
     def seconds_left(self, fields: TokenFields) -> float | None:
         """Return the seconds until a checkout reaches its time limit, or None if no limit applies.
