@@ -6349,6 +6349,8 @@ static void apply_renewal(struct client *client, struct seat *seat, struct serve
         seat->ttl = ttl;
     }
     limit_ttl(seat);
+    seat->idle_after =
+        clamp(0, json_number(json_member(result, "idle_after"), seat->idle_after), 1e9);
     seat->home = server;
     seat->sent_at = sent_at, seat->confirm_by = 0;
     /* After a failure, many clients renew at once, so add more jitter to the next heartbeat. */

@@ -178,7 +178,7 @@ class HeartbeatRequest(Struct, forbid_unknown_fields=True, gc=False):
         UNSET
     )
     """For each token, how many seconds the application has not used its seats; send it only if a
-    checkout had `idle_after`.
+    checkout or its heartbeat result had `idle_after`.
     """
 
 
@@ -282,6 +282,10 @@ class HeartbeatResult(Struct, omit_defaults=True):
     """
     units_license_code: int | None = None
     """The index in the proof's `codes` of the code of a product's units."""
+    idle_after: float | None = None
+    """Idle seconds after which the seats are reclaimed under the current policy; if it is omitted,
+    keep the earlier value.
+    """
 
 
 HEARTBEAT_STATUSES = ("renewed", "adopted", "converted", "pending", "confirm", "lost")

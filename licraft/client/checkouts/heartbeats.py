@@ -576,6 +576,7 @@ class HeartbeatSender:
             url, result.id or checkout.id, result.token or checkout.token, result.server
         )
         checkout.set_time_limit(result.ends_in, result.cause or TIME_LIMIT)
+        checkout.idle_after = result.idle_after or checkout.idle_after
         if result.ask is not None:
             _deliver_release_request(checkout, result.ask)
         # After a failure, many clients retry at once, so add more jitter to the next heartbeat.

@@ -181,6 +181,8 @@ class HeartbeatCheckinHandler:
         """End or shorten renewals, as the policy, a site's lease and an expired license require."""
         if self._terminator.is_needed:
             self._terminator.end_due_checkouts(entries)
+        if self._seat_modes.idle_timeouts.is_announcing:
+            self._seat_modes.idle_timeouts.announce_timeouts(entries)
         if self._responses.site is not None:
             self._responses.site.limit_renewals(entries)
             self._excess_terminator.limit_renewals(entries)

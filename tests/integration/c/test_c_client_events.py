@@ -317,6 +317,17 @@ def test_idle_seat_is_reported_and_triggers_a_warning(pool, claims):
     wait_for(lambda: program.held().text.endswith("the seat was idle for too long"))
 
 
+def test_idle_timeout_from_a_heartbeat_applies_to_a_seat_that_is_already_idle(pool, claims):
+    server = pool.members[0]
+    server.plan(GRANT, granting(server, heartbeat=0.1))
+    program = claims(pool.urls)
+    assert program.take().held
+    assert program.do("idle", 0, 1) == "-1"
+    server.plan(BEAT, heartbeat_reply("renewed", idle_after=50))
+    assert program.until(WARNING) == [GRANTED, WARNING]
+    wait_for(lambda: sum("idle" in call for call in server.calls(BEAT)) > 1)
+
+
 def test_release_request_is_reported_once_on_one_line_and_keeps_the_warning(pool, claims):
     server = pool.members[0]
     server.plan(GRANT, granting(server, idle_after=50, heartbeat=0.1))

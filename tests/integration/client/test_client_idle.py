@@ -38,3 +38,14 @@ def test_without_a_rule_a_seat_may_be_idle(make_pool):
     pool = make_pool({"cad": 1}, servers=1, lease_s=SHORT_LEASE_S)
     with Client(pool.urls.values(), token=pool.admin) as client, client.checkout("cad") as seat:
         assert seat.idle() is None
+
+
+def test_a_features_first_rule_reclaims_a_seat_that_is_already_idle(make_pool):
+    pool = make_pool({"cad": 1}, servers=1, ttl_s=6.0)
+    with Client(pool.urls.values(), token=pool.admin) as client:
+        told = []
+        seat = client.checkout("cad", on_suspended=lambda seat, left_s: told.append(left_s))
+        assert seat.idle() is None
+        client.install_policy(POLICY)
+        wait_for(lambda: seat.lost)
+        assert (seat.lost_reason, bool(told)) == ("idle", True)

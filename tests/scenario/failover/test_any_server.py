@@ -159,6 +159,20 @@ async def test_the_owner_learns_how_long_a_seat_has_been_idle():
         assert used(pool) == 0
 
 
+@pytest.mark.parametrize("has_hours", [False, True])
+async def test_a_heartbeat_names_the_timeout_of_a_rule_that_is_newer_than_the_grant(has_hours):
+    async with make_failover_pool() as pool:
+        await pool.install({"cad": 3})
+        _, granted = await pool.checkout("alpha", REQUEST)
+        policy = IDLE_POLICY.replace("20m", "20m, hours: 0:00-23:59" if has_hours else "20m")
+        await pool.server("alpha").admin.change_handlers.install_policy(PolicyRequest(policy))
+        timeouts = []
+        for _ in range(9):
+            await pool.advance(TTL_S / 3)
+            timeouts += (each.idle_after for each in await pool.heartbeat("beta", granted.token))
+        assert (timeouts[:3], timeouts[-1]) == ([1200] * 3, 1200 if has_hours else None)
+
+
 async def test_forwarded_heartbeats_are_proved_and_deliver_a_renewed_license():
     async with make_failover_pool() as pool:
         site = Site(pool)

@@ -7,11 +7,15 @@ sets the timeout (`idle`), and the vendor's license may set a minimum (`min_idle
 from __future__ import annotations
 
 from collections import OrderedDict
+from collections.abc import Iterable
+from math import inf
 
 from licraft.core.command_outcomes import DenialCode
 from licraft.core.licenses.editions import MIN_IDLE
 from licraft.core.seats.ledger import LedgerCheckout
 from licraft.core.seats.pool_held_seats import is_step_checkout
+from licraft.policies.policy import Policy
+from licraft.policies.schedule import ALWAYS
 from licraft.schema.checkouts import ClientInfo, HeartbeatResult
 from licraft.server.checkout.eligibility.policy_evaluator import PolicyEvaluator
 from licraft.server.checkout.modes.sharing import SharedSeatManager
@@ -42,6 +46,25 @@ class IdleTimeoutEnforcer:
         self._clock = clock
         self.reports: OrderedDict[str, tuple[float, float]] = OrderedDict()
         """The time and the idle seconds of the last report by each idle token, oldest first."""
+        self.is_announcing = False
+        """Whether heartbeats must call `announce_timeouts`, which makes them much slower."""
+        self._policy: Policy | None = None
+        self._announce_until_s = 0.0
+
+    def tick(self) -> None:
+        """Announce a new policy's timeouts until every holder has sent several heartbeats.
+
+        A rule with a schedule can begin to apply at any time, so it is always announced.
+        """
+        now = self._clock.now()
+        policy = self._policy_evaluator.current
+        if policy is not self._policy:
+            self._policy = policy
+            schedules = (rule.schedule for rule in policy.rules if rule.verb == "idle")
+            usual_s = 2 * self._grants.state.longest_ttl_s
+            times_s = (usual_s if each == ALWAYS else inf for each in schedules)
+            self._announce_until_s = now + max(times_s, default=0.0)
+        self.is_announcing = now < self._announce_until_s
 
     def timeout_s(self, checkout: LedgerCheckout, client: ClientInfo | None) -> float | None:
         """Return the idle seconds after which a new holder loses its seats, or None if never."""
@@ -57,6 +80,23 @@ class IdleTimeoutEnforcer:
         if rule is None or not rule.time_s:
             return None
         return max(rule.time_s, self._minimum_s(decode_trusted_token(checkout.token)))
+
+    def announce_timeouts(self, entries: Iterable[HeartbeatEntry]) -> None:
+        """Add the current timeout to each renewal, since the grant may predate the rule.
+
+        A client reports idle time only for seats whose timeout it knows.
+        """
+        has_rules = self._policy_evaluator.current.index_by_feature("idle").groups_for
+        for entry in entries:
+            checkout = self._sharing.find_checkout(entry.current_token)
+            if checkout is None or entry.result.ttl is None:
+                continue
+            product = checkout.product
+            if has_rules(checkout.feature) or (product and has_rules(product.feature)):
+                rule = self._policy_evaluator.find_holder_rule("idle", entry.fields)
+                if rule is not None and rule.time_s:
+                    minimum_s = self._minimum_s(entry.read(checkout.token))
+                    entry.result.idle_after = max(rule.time_s, minimum_s)
 
     def _minimum_s(self, seat: TokenFields) -> float:
         terms = self._license_manager.terms

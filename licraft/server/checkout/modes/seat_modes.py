@@ -158,6 +158,7 @@ class SeatModes:
         """Free expired lingering seats, and update the offers for shared seats."""
         self.lingering.tick(drains=drains)
         self.sharing.tick()
+        self.idle_timeouts.tick()
         if self._policy_evaluator.loading is None:
             self._scan_for_reusable_seats()
 
