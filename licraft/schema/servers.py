@@ -168,7 +168,9 @@ class LeaderAnswer(Struct):
 class Readiness(Struct):
     """Response of `GET /readyz`: whether the server holds a lease and can grant seats.
 
-    The HTTP status is 200 if the server is ready, and 503 otherwise.
+    Monitors must read `ready`, because the HTTP status is meant for load balancers. The status is
+    200 if the server is ready, and normally 503 if it is not. However, a drained server responds
+    with 200 while all undrained servers have failed, because it still renews checkouts.
     """
 
     ready: bool

@@ -52,7 +52,8 @@ ROUTES: tuple[Route, ...] = (
         access=AccessLevel.OPEN,
         summary="Readiness probe: check that this server holds a lease and may grant seats",
         details="A witness is never ready. A drained server responds with 200, although `ready` is "
-        "false, while all servers that are not drained have failed.",
+        "false, while all servers that are not drained have failed. Monitors must therefore "
+        "read `ready`, and not only the status.",
         handler=lambda server, *_: _check_readiness(server),
         responses={200: Readiness, 503: Readiness},
         problems={},
