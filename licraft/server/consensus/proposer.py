@@ -37,6 +37,8 @@ log = logging.getLogger(__name__)
 
 COMMIT_TIMEOUT_S = 4.0
 """How long a client's request waits for a commit."""
+_DRAIN_S = COMMIT_TIMEOUT_S / 2
+"""The time within which the queued commands should be committed."""
 _ATTEMPT_S = 1.0
 _PAUSE_S = 0.05
 _BATCH_DELAY_S = 0.025
@@ -55,6 +57,7 @@ class _PendingCommand:
     encoded: bytes
     version: int
     weight: int
+    submitted_s: float
     future: asyncio.Future[CommandOutcome]
 
 
@@ -159,7 +162,8 @@ class Proposer:
             future.set_exception(TooLarge(reason))
             return future
         weight = weigh_claim(command) if isinstance(command, ClaimQuota) else 1
-        queue.append(_PendingCommand(written, version, weight, future))
+        now = asyncio.get_running_loop().time()
+        queue.append(_PendingCommand(written, version, weight, now, future))
         return future
 
     def try_commit_once(
@@ -250,7 +254,8 @@ class Proposer:
             return
         size = weight = 0
         version = self._queue[0].version
-        while self._queue and weight < _MAX_COMMANDS:
+        due = self._count_due_commands()
+        while self._queue and (weight < _MAX_COMMANDS or len(self._entry) < due):
             weight += self._queue[0].weight
             size += len(self._queue[0].encoded) + 1
             if self._entry and (size > _MAX_BYTES or self._queue[0].version != version):
@@ -264,6 +269,16 @@ class Proposer:
         )
         self._attempts = self._spawn_task(self._retry_until_committed(data))
         self._attempts.add_done_callback(self._on_commit_attempts_done)
+
+    def _count_due_commands(self) -> float:
+        """Return how many commands the next entry must take, whatever their weight.
+
+        If commits are slow, small entries would make the end of the queue miss its timeout.
+        """
+        commit_s = max(self.recent_commit_time_s(), self.applied_age_s)
+        left_s = self._queue[0].submitted_s + _DRAIN_S - asyncio.get_running_loop().time()
+        share = commit_s / left_s if commit_s < left_s else 1.0
+        return min(share * len(self._queue), _MAX_COMMANDS)
 
     async def _retry_until_committed(self, data: bytes) -> None:
         """Propose the same entry repeatedly until it is committed or has been applied locally.
