@@ -234,6 +234,8 @@ def summarize_availability(check: Check) -> str:
         return f"Yes: {check.feature} is uncounted, so there is no limit."
     if check.granted:
         unused = check.unused if quote is None else quote.unused
+        if check.uncertain:
+            return _describe_uncertain_seats(check, unused - check.uncertain)
         are = "is" if unused == 1 else "are"
         free = format_seats(unused, check.feature, unit)
         return f"Yes: {free} {are} free{_describe_source(check)}."
@@ -243,6 +245,19 @@ def summarize_availability(check: Check) -> str:
         return f"No: {check.detail}."
     asked = f"No {unit}" if check.count == 1 else f"Not {check.count} {unit}s"
     return f"{asked} of {check.feature}: {check.summary}."
+
+
+def _describe_uncertain_seats(check: Check, certain: int) -> str:
+    """Promise only the `certain` seats, because the parent's others may have the wrong terms."""
+    unit = check.unit or SEAT
+    if certain >= check.count:
+        free = format_seats(certain, check.feature, unit)
+        are = "is" if certain == 1 else "are"
+        return f"Yes: at least {free} {are} free, as of the last contact with the parent pool."
+    return (
+        f"Maybe: the parent pool {check.parent} has free {unit}s of {check.feature}, but this site "
+        "does not know their edition or version. To find out, run this command against the parent."
+    )
 
 
 def _describe_source(check: Check) -> str:

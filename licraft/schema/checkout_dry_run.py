@@ -115,3 +115,7 @@ class Check(Struct):
     """Only at a parent: the number of its sites, which `holders` leaves out."""
     warning: str | UnsetType = UNSET
     """Why applications have recently rejected this feature's seats, and the remedy."""
+    uncertain: int | UnsetType = UNSET
+    """Only at a site, if granted: how many of the `unused` seats may have another edition or
+    version than requested. The parent reports only how many seats of a feature are free.
+    """

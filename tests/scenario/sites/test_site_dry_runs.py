@@ -5,6 +5,7 @@ from support.virtual.named_users import install, sign
 from support.virtual.sites import LEASE_S, Company, ask
 
 from licraft.cli.common.views.site_seats import count_seats_in_other_pools
+from licraft.cli.why import summarize_availability
 from licraft.schema.checkouts import Authorization
 from licraft.schema.features import AllocationsRequest
 from licraft.schema.policies import PolicyRequest
@@ -110,6 +111,24 @@ async def test_a_prediction_counts_only_seats_of_the_requested_version():
         await install(company.parent, *(sign(company.parent, **each) for each in codes))
         site = await company.add_site()
         assert [(await check(site, version=each)).unused for each in "12"] == [11, 3]
+
+
+async def test_why_promises_no_version_that_may_be_in_use_elsewhere():
+    async with Company({}) as company:
+        codes = {"count": 8, "version": "1"}, {"count": 3, "version": "2"}
+        await install(company.parent, *(sign(company.parent, **each) for each in codes))
+        site = await company.add_site()
+
+        async def answer(count, version):
+            return summarize_availability(await check(site, count, version=version))
+
+        assert (await answer(3, "2")).startswith("Yes: 3 seats of cad are free")
+        await company.hold(company.parent, 2, version="2")
+        await site.advance(RENEWED_S)
+        assert (await answer(9, "1")).startswith("Yes: 9 seats of cad are free")
+        assert (await answer(1, "2")).startswith("Yes: at least 1 seat of cad is free")
+        assert (await answer(2, "2")).startswith("Maybe: the parent pool")
+        assert not isinstance(await ask(site, 2, version="2"), Authorization)
 
 
 async def test_restoring_the_settings_brings_back_a_sites_limits():

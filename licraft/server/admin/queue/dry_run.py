@@ -384,6 +384,7 @@ class CheckoutDryRun:
             in_service=seats.deployed,
             uncounted=(seats.is_unlimited and unused >= MAX_COUNT) or UNSET,
             elsewhere=(unused - local) or UNSET,
+            uncertain=self._other_pools.count_uncertain(request, unused - local) or UNSET,
         )
 
     def _leave_quota_for_waiters(

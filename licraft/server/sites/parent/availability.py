@@ -110,23 +110,43 @@ class RemoteSeatEstimator:
         """Return the estimate, which is 0 in a pool that is no site and has none."""
         if not self._demand_publisher.is_enabled:
             return 0
-        groups = self._code_selector.select(request.feature, filter_for_request(request)).groups
-        terms = {group.key for group in groups}
+        terms = self._list_fitting_terms(request)
         if self._context.state.uplink is None:
             return self._count_returnable(request.feature, terms)
         return self._count_leasable(request.feature, terms)
+
+    def count_uncertain(self, request: SeatRequest, estimate: int) -> int:
+        """Return the part of a site's `estimate` that may have other terms than a request needs.
+
+        The parent does not say which classes are taken, so they may all be the request's.
+        """
+        uplink = self._context.state.uplink
+        found = self._leased_seats.features().get(request.feature) if uplink and estimate else None
+        if uplink is None or found is None:
+            return 0
+        terms = self._list_fitting_terms(request)
+        if all(each.terms in terms for each in found.classes):
+            return 0
+        unleased = self._count_unleased(request.feature, terms)
+        return max(0, estimate - max(0, unleased - uplink.taken.get(request.feature, 0)))
 
     def most_leasable(self, feature: str) -> int:
         """Return the most seats that this site could ever lease."""
         return self._leased_seats.max_leasable_seats(feature)
 
+    def _list_fitting_terms(self, request: SeatRequest) -> Container[str]:
+        return self._code_selector.select(request.feature, filter_for_request(request)).by_key
+
     def _count_leasable(self, feature: str, terms: Container[str]) -> int:
+        unleased = self._count_unleased(feature, terms)
+        return min(unleased, self._leased_seats.count_obtainable(feature))
+
+    def _count_unleased(self, feature: str, terms: Container[str]) -> int:
         found = self._leased_seats.features().get(feature)
         fitting = (each for each in (found.classes if found else ()) if each.terms in terms)
         lease = self._leased_seats.uplink.leases.get(feature)
         leased = lease.seats if lease else {}
-        headroom = sum(max(0, each.licensed - leased.get(each.id, 0)) for each in fitting)
-        return min(headroom, self._leased_seats.count_obtainable(feature))
+        return sum(max(0, each.licensed - leased.get(each.id, 0)) for each in fitting)
 
     def _count_returnable(self, feature: str, terms: Container[str]) -> int:
         state = self._context.state
