@@ -88,6 +88,7 @@ class ParentLink:
         self.start_calls: Callable[[list[SiteCall]], None] = unset_hook
         self.list_product_use: Callable[[], list[ProductUse]] = unset_hook
         self._reported_use: dict[str, object] = {}
+        self._reported_products: list[ProductReport] = []
         self._reported_closed = False
         self._reported_trades: list[Trade] = []
         self._due_serial = 0
@@ -189,6 +190,7 @@ class ParentLink:
             or self._queued != {name: each.first for name, each in reports.items() if each.first}
             or any(trade not in self._reported_trades for trade in _list_trades(reports))
             or self._turns.has_new_requests(reports)
+            or self._has_new_capped_use()
             or any(now >= self._refusals.get(name, (now, 0.0))[0] for name in wants)
             or any(
                 count > (reports[name].holds.get(id, 0) if name in reports else 0)
@@ -196,6 +198,22 @@ class ParentLink:
                 for id, count in lease.kept.items()
             )
         )
+
+    def _has_new_capped_use(self) -> bool:
+        """Return whether the parent counts an outdated report against a product's new cap.
+
+        A site refuses products with a cap, so only the holders from before the cap are left.
+        """
+        refused = self._leased_seats.uplink.catalog.refused
+
+        def select_refused(products: list[ProductReport]) -> list[ProductReport]:
+            return [each for each in products if each.product in refused]
+
+        reported = select_refused(self._reported_products)
+        return bool(refused) and reported != select_refused(self._report_products())
+
+    def _report_products(self) -> list[ProductReport]:
+        return [ProductReport(*use) for use in self.list_product_use()[:MAX_PRODUCTS]]
 
     # -- requests for a lease -----------------------------------------------------------------
 
@@ -289,6 +307,7 @@ class ParentLink:
         self._renew_at_s = sent_s + response.renew_s
         self._renew_s = response.renew_s
         self._reported_use = _list_use(reports)
+        self._reported_products = request.products
         self._reported_closed = request.is_closed
         self._reported_trades = _list_trades(reports)
         if response.catalog is not None and any(report.in_use for report in reports.values()):
@@ -310,7 +329,7 @@ class ParentLink:
             replaces=state.site_membership.replaces,
             was_refused=state.site_membership.was_refused,
             is_closed=is_closed(state),
-            products=[ProductReport(*use) for use in self.list_product_use()[:MAX_PRODUCTS]],
+            products=self._report_products(),
             takes_calls=True,
             accepted=uplink.accepted,
         )
