@@ -13,10 +13,6 @@
 #   model      the manual does not cover the case, or the model is wrong
 
 consistency:
-  - seed: 20270890
-    class: denial
-    fault: An offline seat that was extended under a second vendor key is not extended again.
-    error: renewal denied for no reason
   - seed: 20271590
     class: denial
     fault: Named users block the places of two codes after one has taken their options, and one their key.
@@ -79,10 +75,6 @@ consistency --sites:
     class: denial
     fault: The same as seed 20270748, for a booking.
     error: left waiting for no reason
-  - seed: 20270816
-    class: denial
-    fault: A site's ended booking still counts against a product's new cap.
-    error: denied with no_seats for no reason
   - seed: 20270260
     class: denial
     fault: A job step waits after the license was reduced.

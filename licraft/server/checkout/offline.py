@@ -194,27 +194,27 @@ class OfflineCheckoutHandler:
         )
         proved = CodeFilter(request.version or None, tuple(request.options or ()), vendors=())
         alternatives = self._pricing.list_alternatives(plain, may_level=False, code_filter=proved)
-        # Prices without a proof come last.
-        provable = {seat_request.product for seat_request in alternatives}
+        # Prices without a proof come last, and so does the part of a cap that other keys sell.
+        provable = {(each.product, each.price.price.cap) for each in alternatives if each.price}
         licensed = self._pricing.list_alternatives(plain, may_level=False)
         alternatives += [
-            seat_request
-            for seat_request in licensed
-            if seat_request.product and seat_request.product not in provable
+            each
+            for each in licensed
+            if each.price and (each.product, each.price.price.cap) not in provable
         ]
         # With the ID from `checkout_for_offline`, a denial that it has recorded counts once.
         client = with_public_id(plain.client) if plain.client else None
         recorded = structs.replace(plain, client=client)
-        denials = []
+        denials = {}  # For each price, the denial under its whole cap comes last, and counts.
         for seat_request in alternatives:
             status, response = await self._check_out_seats(request, seat_request)
             if not isinstance(response, Problem):
                 self._denials.discard_refusal(recorded)
             if status not in (403, 409):
                 return status, response
-            denials.append((status, response, seat_request))
+            denials[seat_request.product] = status, response, seat_request
         # A shortage may end soon.
-        status, response, seat_request = max(denials, key=lambda each: each[0])
+        status, response, seat_request = max(denials.values(), key=lambda each: each[0])
         # The log must show the denial that the client gets, not that of the last way.
         if isinstance(response, Problem) and (
             response.code in _OFFLINE_RULE_CODES or seat_request is not alternatives[-1]

@@ -3,6 +3,7 @@
 A customer can make the pool trust a key of their own, and sign any price or units with it.
 """
 
+import asyncio
 from datetime import UTC, datetime, timedelta
 from itertools import count
 
@@ -80,8 +81,8 @@ def make_request(user="ann", **more):
     return CheckoutRequest("sim", id=f"request-{number}", client=client, **more)
 
 
-async def take(pool, user="ann", **more):
-    _, seat = await pool.checkout("beta", make_request(user, **more))
+async def take(pool, user="ann", at="beta", **more):
+    _, seat = await pool.checkout(at, make_request(user, **more))
     assert isinstance(seat, Authorization), seat
     return seat
 
@@ -103,11 +104,11 @@ async def is_renewed_with_proof(pool, seat):
     return bool(answer.proof and seat.proof.code in (answer.proof.codes or ()))
 
 
-async def take_offline(pool):
+async def take_offline(pool, at="beta"):
     number = next(NUMBERS)
     client = ClientInfo(user="ann", host=f"lap{number}")
     request = OfflineRequest("sim", f"lap{number}", MACHINE, 1, 3600.0, client=client)
-    return (await pool.server("beta").take_offline(request))[1]
+    return (await pool.server(at).take_offline(request))[1]
 
 
 async def renew_offline(pool, seat):
@@ -339,3 +340,17 @@ async def test_expired_units_are_succeeded_only_if_the_remaining_ones_have_room(
             await pool.advance(2)
             _, terms = await expiring.renew()
         assert terms.expires is None
+
+
+@pytest.mark.parametrize("rival", [take, take_offline])
+async def test_an_offline_seat_keeps_its_proof_if_a_request_follows_at_another_cap(pool, rival):
+    pool.log.latency_s = 0.02, 0.02
+    async with pool:
+        sim = price(pool, pool.key, 25, count=1)
+        await install(pool, units(pool, pool.key, 100), price(pool, CUSTOMER, 25), sim)
+        first = asyncio.create_task(take_offline(pool))
+        await asyncio.sleep(0.001)
+        second = await rival(pool, at="alpha")
+        assert shows_code(await first, sim)
+        assert not isinstance(second, Problem)
+        assert rival is take or not shows_code(second, sim)

@@ -348,6 +348,8 @@ class AdmissionController:
         `earlier` lists the other parts of the same request, which are granted before it.
         """
         new = self.pricing.update(request, may_level=options.may_share)
+        if options.code_filter and options.code_filter.offline_s and isinstance(new, SeatRequest):
+            self.pricing.keep_provable_cap(request, new)
         if isinstance(new, Problem) or new.member is None:
             return new
         if self._quota_claimer.has_joined(new):

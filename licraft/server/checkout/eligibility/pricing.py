@@ -6,6 +6,7 @@ checkout. `alternatives` tries the requests in turn if there are several.
 
 from __future__ import annotations
 
+import math
 from collections import Counter
 from collections.abc import Sequence
 from dataclasses import replace
@@ -351,6 +352,17 @@ class Pricing:
             detail = f"the price of {client_request.feature} has just changed: try again"
             return Problem(503, DenialCode.NO_QUORUM, detail, retry_after=0.1)
         return self.explain_denial(client_request)
+
+    def keep_provable_cap(self, old: SeatRequest, new: SeatRequest) -> None:
+        """Keep an updated offline request under its vendor's cap, if other keys add to that cap.
+
+        It has no nonce, so `update` has given it the caps of all keys together.
+        """
+        own, merged = old.price, new.price
+        if own and merged and own.key == merged.key and own.price.cap:
+            is_current = own in self._proof_signer.provable_prices(old.product_name, ())
+            if is_current and own.price.cap < (merged.price.cap or math.inf):
+                new.price = own
 
     def find_request(
         self, client_request: CheckoutRequest, feature: str, key: str, *, may_level: bool
