@@ -5,6 +5,7 @@ import hashlib
 import json
 import os
 import platform
+import re
 import shutil
 import sys
 import tempfile
@@ -159,12 +160,18 @@ def write_release_files(top: Path, architecture: str, **fields: str) -> None:
     (top / CHECKSUM_FILE).write_text("".join(lines), "utf-8")
 
 
+def write_readme(path: Path) -> None:
+    """Write the guide to one server, without the index entries that only Sphinx needs."""
+    guide = (ROOT / "docs/start/one-server.rst").read_text("utf-8")
+    path.write_text(re.sub(r"\.\. index::\n(?: .*\n)+\n", "", guide), "utf-8")
+
+
 def build_linux_tree(top: Path, scratch: Path, options: argparse.Namespace) -> None:
     """Create the contents of the archive for Linux in the directory `top`."""
     architecture = options.arch
     add_vendor_keys(top / VENDOR_KEY_DIR, options.vendor_key)
     write_launchers(top / "bin")
-    shutil.copy(ROOT / "docs/start/one-server.rst", top / "README")
+    write_readme(top / "README")
 
     prefix = scratch / architecture
     packages = runtime.create_environment(prefix, runtime.LINUX[architecture])
@@ -197,7 +204,7 @@ def build_linux_tree(top: Path, scratch: Path, options: argparse.Namespace) -> N
 def build_windows_tree(top: Path, scratch: Path, options: argparse.Namespace) -> None:
     """Create the contents of the archive for Windows in the directory `top`."""
     add_vendor_keys(top / VENDOR_KEY_DIR, options.vendor_key)
-    shutil.copy(ROOT / "docs/start/one-server.rst", top / "README.txt")
+    write_readme(top / "README.txt")
     packages = runtime.create_environment(scratch / "windows", windows.TARGET)
     # The same Python for Linux selects the wheels and compiles the bytecode.
     runtime.create_environment(scratch / "host", runtime.LINUX[platform.machine()])
