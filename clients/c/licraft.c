@@ -9395,14 +9395,14 @@ enum turn { MUST_ASK, WAS_RENEWED, HAS_FAILED };
 
 /* Return what another program has learned since `saved` was read, which gets its failure. */
 static enum turn read_outcome(const struct offline_search *search, const struct client *client,
-                              struct saved_seat *saved) {
+                              struct saved_seat *saved, int is_late) {
     struct saved_seat now;
     enum turn turn = MUST_ASK;
     if (!read_saved(client, saved->id, ".seat", &now)) return turn;
     /* Each request changes the budget. One lost request must not deny all programs, though. */
     double change_s = now.activation.budget_s - saved->activation.budget_s;
-    int is_final =
-        *now.activation.refusal || search->is_reconnecting || is_rate_limited(search, &now);
+    int is_final = is_late || *now.activation.refusal || search->is_reconnecting ||
+                   is_rate_limited(search, &now);
     if (ticket_end_s(&now) != ticket_end_s(saved) ||
         offline_duration(&now) != offline_duration(saved) ||
         (max_of(change_s, -change_s) > 1 && is_final))
@@ -9418,14 +9418,16 @@ static enum turn take_turn(const struct offline_search *search, struct session *
                            struct saved_seat *saved, intptr_t *file) {
     char ending[32], path[PATH_SIZE];
     for (double began = clock_s(); !is_canceled(session);) {
-        double turns = 1 + (clock_s() - began) / RENEWAL_TURN_S;
+        double waited_s = clock_s() - began, turns = 1 + waited_s / RENEWAL_TURN_S;
         int locked = turns < MAX_TURNS + 1 ? 0 : -1;
         for (int number = 1; !locked && number <= turns; number++) {
             snprintf(ending, sizeof ending, ".renewal.%d.lock", number);
             seat_file_path(session->client, saved->id, ending, path);
             locked = lock_file(path, MUST_BE_WRITABLE, file);
         }
-        enum turn turn = read_outcome(search, session->client, saved);
+        /* It is too late to send a retry, or to wait any longer for another program's. */
+        int is_late = waited_s >= (locked ? HUNG_S : CHECKOUT_WAIT_S);
+        enum turn turn = read_outcome(search, session->client, saved, is_late);
         if (locked || turn != MUST_ASK) return turn;
         sleep_while_live(session->client, session->claim, TURN_POLL_S);
     }
@@ -9447,9 +9449,12 @@ static int renew_for_checkout(struct offline_search *search, struct session *ses
     }
     if (!is_own) *saved->activation.problem.text = *saved->activation.refusal = 0;
     if (turn == MUST_ASK) {
-        began = clock_s();
-        int code = renew_activation(session, saved, &search->traits, timeout_s, &why);
-        int has_hung = code == LICRAFT_UNAVAILABLE && clock_s() - began >= HUNG_S &&
+        /* A retry gets the rest of the time. Taking over from a dead program starts again. */
+        double sent = clock_s();
+        if (sent - began >= min_of(HUNG_S, timeout_s)) began = sent;
+        int code =
+            renew_activation(session, saved, &search->traits, timeout_s - (sent - began), &why);
+        int has_hung = code == LICRAFT_UNAVAILABLE && clock_s() - sent >= HUNG_S &&
                        !search->is_reconnecting; /* a network that is starting is no hung service */
         if (!code || !is_canceled(session))
             save_outcome(session->client, saved, code && is_own ? &why : NULL,

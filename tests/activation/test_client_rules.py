@@ -189,6 +189,27 @@ async def test_programs_that_start_together_share_a_denial(world, service, cause
     assert len(world.requests) == requests
 
 
+@pytest.mark.parametrize(
+    ("second", "result", "wait_s"),
+    [("down", "stopped", 3.6), ("hung", "stopped", 5), ("up", "basic", 3.6)],
+)
+@activated()
+async def test_programs_share_one_retry_of_a_slow_failure(world, second, result, wait_s):
+    world.sleep(31 * DAY_S)
+    world.service, world.latency_s = "down", 1.8
+    post = world.request
+
+    async def request(*arguments, **options):
+        world.service = second if world.requests else "down"
+        return await post(*arguments, **options)
+
+    world.request = request
+    runs = asyncio.gather(*(world.run() for _ in range(6)))
+    assert await measure_s(world, runs) == pytest.approx(wait_s, abs=0.21)
+    assert [text.split(":")[0] for text in runs.result()].count(result) >= 5
+    assert len(world.requests) == 2
+
+
 @pytest.mark.parametrize(("fate", "wait_s"), [("killed", 0), ("stopped", 6)])
 @activated()
 async def test_another_program_takes_over_a_renewal(world, fate, wait_s):

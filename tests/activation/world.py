@@ -37,6 +37,7 @@ class World:
         self.service = "up"
         self.hardware = dict(PC)
         self.clock_error_s = 0
+        self.latency_s = 0.1
         self.requests = []
         self._skipped_s = 0.0
         self._boot = 1
@@ -100,7 +101,7 @@ class World:
 
     async def request(self, method, url, path, body, read_timeout_s):
         self.requests.append(path)
-        await asyncio.sleep(read_timeout_s if self.service == "hung" else 0.1)
+        await asyncio.sleep(read_timeout_s if self.service == "hung" else self.latency_s)
         if self.service != "up":
             return NoResponse(url, 0.0, "no response", False)
         response = self.post(path, body)

@@ -158,12 +158,13 @@ class ActivationManager:
 
     # -- renewal ----------------------------------------------------------------------------
 
-    async def renew(self, id: str) -> SavedSeat:
+    async def renew(self, id: str, timeout_s: float = RENEWAL_TIMEOUT_S) -> SavedSeat:
         """Replace a ticket with the service's current one. Raises LicraftError, and saves it."""
         ticket = self._files.read(id).ticket
         moment = TrustedTime.from_wall_clock(self._files.clock)
         try:
-            renewed = self._verify(await self._request_renewal(ticket), ticket.feature, moment)
+            response = await self._request_renewal(ticket, timeout_s)
+            renewed = self._verify(response, ticket.feature, moment)
             before = self._files.read(id)
             shift_s = moment.seen_s - before.moment.advance(self._files.clock).seen_s
             state = before.activation
@@ -181,7 +182,7 @@ class ActivationManager:
             raise
         return renewed
 
-    async def _request_renewal(self, ticket: Ticket) -> OfflineSeat:
+    async def _request_renewal(self, ticket: Ticket, timeout_s: float) -> OfflineSeat:
         async def post() -> OfflineSeat:
             path = f"/v1/offline/{ticket.id}/renewal"
             basic = ActivationRenewal(ticket.key, self._files.fingerprint_for(ticket))
@@ -191,7 +192,7 @@ class ActivationManager:
             return await post_to_service(ticket.pool, path, basic, OfflineSeat)
 
         try:
-            return await asyncio.wait_for(post(), RENEWAL_TIMEOUT_S)
+            return await asyncio.wait_for(post(), timeout_s)
         except asyncio.TimeoutError:
             raise build_unavailable_error(ticket.pool, "no response") from None
 
@@ -261,8 +262,14 @@ class ActivationManager:
     async def _ask(self, saved: SavedSeat) -> str | None:
         if _is_rate_limited(saved):
             return saved.activation.problem or None
+        began_s = self._files.clock.now()
         async with self._take_turn(saved) as outcome:
-            return await self._renew_and_charge(saved) if outcome is None else outcome
+            if outcome is not None:
+                return outcome
+            # A retry gets the rest of the time. Taking over from a dead program starts again.
+            waited_s = self._files.clock.now() - began_s
+            spent_s = waited_s if waited_s < _SLOW_S else 0.0
+            return await self._renew_and_charge(saved, RENEWAL_TIMEOUT_S - spent_s)
 
     @asynccontextmanager
     async def _take_turn(self, saved: SavedSeat) -> AsyncIterator[str | None]:
@@ -272,10 +279,12 @@ class ActivationManager:
         """
         began_s = self._files.clock.now()
         while True:
-            turn = 1 + int((self._files.clock.now() - began_s) // _TURN_S)
-            lock = self._lock_renewal(saved, turn)
+            waited_s = self._files.clock.now() - began_s
+            lock = self._lock_renewal(saved, 1 + int(waited_s // _TURN_S))
             try:
-                outcome = self._read_outcome(saved)
+                # It is too late to send a retry, or to wait any longer for another program's.
+                is_late = waited_s >= (_SLOW_S if lock else RENEWAL_TIMEOUT_S)
+                outcome = self._read_outcome(saved, is_late=is_late)
                 if lock or outcome is not None:
                     yield outcome
                     return
@@ -295,7 +304,7 @@ class ActivationManager:
                 return self._files.places(replace(saved, ticket=slots), 1)
         return SeatLocks([])
 
-    def _read_outcome(self, before: SavedSeat) -> str | None:
+    def _read_outcome(self, before: SavedSeat, *, is_late: bool) -> str | None:
         """Return what another program has learned since `before`, unless a request is needed."""
         try:
             saved = self._files.read(before.ticket.id)
@@ -307,14 +316,14 @@ class ActivationManager:
             return state.problem
         # Each request changes the budget. One lost request must not deny all programs, though.
         was_asked = abs(state.budget_s - before.activation.budget_s) > 1
-        is_final = state.refusal or _IGNORES_RATE_LIMIT.get() or _is_rate_limited(saved)
+        is_final = is_late or state.refusal or _IGNORES_RATE_LIMIT.get() or _is_rate_limited(saved)
         return state.problem if was_asked and is_final else None
 
-    async def _renew_and_charge(self, saved: SavedSeat) -> str:
+    async def _renew_and_charge(self, saved: SavedSeat, timeout_s: float) -> str:
         began_s = self._files.clock.now()
         problem = ""
         try:
-            await self.renew(saved.ticket.id)
+            await self.renew(saved.ticket.id, timeout_s)
         except LicraftError as error:
             # A ticket that could not be saved is used from memory.
             current = self._files.look(saved.ticket.id).saved

@@ -53,7 +53,7 @@ def day(number):
 
 
 class Handler(BaseHTTPRequestHandler):
-    """The real service, unless the customer's `service` is "down", "hung" or "1.0"."""
+    """The real service, unless the customer's `service` is "down", "hung", "slow" or "1.0"."""
 
     def do_POST(self):
         customer = self.server.customer
@@ -62,7 +62,9 @@ class Handler(BaseHTTPRequestHandler):
             customer.renewals.append(json.loads(body))
         if customer.service == "hung":
             self.rfile.read()  # Returns when the client disconnects.
-        if customer.service in ("down", "hung"):
+        if customer.service == "slow":
+            time.sleep(1.5)
+        if customer.service in ("down", "hung", "slow"):
             return
         if customer.service == "1.0" and self.path.endswith("/renewal") and b'"host"' in body:
             detail = "Object contains unknown field `host`"
@@ -481,6 +483,18 @@ def test_many_programs_that_start_together_all_run(customer):
             program.request()
         assert [program.held().text for program in programs] == [""] * 10
     assert len(customer.renewals) == 1
+
+
+def test_programs_share_one_retry_of_a_slow_failure(customer):
+    customer.buy(1)
+    customer.wait(40)
+    customer.service = "slow"
+    with ExitStack() as stack:
+        programs = [stack.enter_context(customer.start()) for _ in range(6)]
+        for program in programs:
+            program.request()
+        assert all(DOWN in program.held().text for program in programs)
+    assert len(customer.renewals) <= 3  # On a busy machine, one program may start late.
 
 
 @pytest.mark.parametrize("fate", [signal.SIGKILL, signal.SIGSTOP], ids=["killed", "stopped"])
