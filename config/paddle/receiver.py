@@ -22,12 +22,14 @@ from urllib.parse import quote
 from urllib.request import Request, urlopen
 
 Json = dict[str, Any]
+Items = dict[str, list[Json]]  # Paddle's items, by product or by order.
 SHOP = environ.get("SERVICE_URL", "http://127.0.0.1:7790") + "/v1", environ["SHOP_TOKEN"]
 PADDLE = environ["PADDLE_API_URL"].rstrip("/"), environ["PADDLE_API_KEY"]
 SECRET, SENDER, SMTP_HOST = environ["PADDLE_SECRET"], environ["MAIL_FROM"], environ["SMTP_HOST"]
 PRODUCTS = dict(pair.split("=") for pair in environ.get("PADDLE_PRODUCTS", "").split())
 TIMEOUT_S = 4  # Paddle waits for 5 s, and then retries.
 MAIL_RETRY_S = 300
+MAX_MACHINES = 1000  # The service's limit for one key.
 LOCK = threading.Lock()  # One event at a time, because each reads sales and then changes them.
 DB_PATH = environ.get("STATE_DIRECTORY", ".") + "/receiver.db"
 DB = sqlite3.connect(DB_PATH, isolation_level=None, check_same_thread=False)
@@ -36,6 +38,7 @@ DB.execute("CREATE TABLE IF NOT EXISTS mail (key_hash PRIMARY KEY, sale, custome
 
 
 def log(text: str) -> None:
+    """Write one line, whatever characters an event contains."""
     sys.stderr.write(text[:1000].encode("unicode_escape").decode() + "\n")
 
 
@@ -55,9 +58,9 @@ def call(api: tuple[str, str], path: str, **fields: Any) -> Json:
         raise OSError(f"{api[0]} is unreachable: {error}") from None
 
 
-def find_items(data: Json, *, is_recurring: bool) -> dict[str, list[Json]]:
+def find_items(data: Json, *, is_recurring: bool) -> Items:
     """Return the licensed items of a subscription or transaction, by licraft's product."""
-    found: dict[str, list[Json]] = {}
+    found: Items = {}
     end = (data.get("billing_period") or {}).get("ends_at")
     for item in data["items"]:
         price, proration = item["price"], item.get("proration")
@@ -85,122 +88,178 @@ def read_sales(id: str) -> dict[str, Json]:
     return sales
 
 
-def sell(id: str, items: dict[str, list[Json]], when: str, **first: str) -> dict[str, list[Json]]:
+def is_from_1_1(id: str, sales: dict[str, Json]) -> bool:
+    """Return whether licraft 1.1's receiver made a sale. Its first order had no machines."""
+    return id in sales and not any(o["machines"] for o in sales[id]["orders"] if o["order"] == id)
+
+
+def sell(id: str, items: Items, when: str, first_order: Json) -> Items:
     """State each product's machines, in a new sale if need be. Return the items by sale."""
     sales = read_sales(id)
-    if not items and sales and not any("--machines" in o["terms"] for o in sales[id]["orders"]):
-        return {id: []}  # It was sold by licraft 1.1's receiver, which needed no custom_data.
-    sold: dict[str, list[Json]] = {}
+    if not items and is_from_1_1(id, sales):  # That receiver needed no custom_data.
+        send_first_order(id, sales, first_order)
+        return {id: []}
+    sold: Items = {}
     for product, group in items.items():
-        terms = {"product": product, "machines": sum(item["quantity"] for item in group)}
+        quantity = sum(item["quantity"] for item in group)
+        if quantity > MAX_MACHINES:
+            log(f"{id}: the key for {product} allows {MAX_MACHINES} machines, not {quantity}")
+        terms = {"product": product, "machines": min(quantity, MAX_MACHINES)}
         same = [name for name in sales if sales[name]["product"] == product]
         spare = [name for name in sales if sales[name]["product"] not in items and name not in sold]
-        for name in same + spare:  # A change of plan keeps the key, if the feature is the same.
+        new = f"{id}+{len(sales) + 1}" if sales else id
+        for name in [*same, *spare, new]:  # A change of plan keeps the key of the same feature.
             try:
+                send_first_order(name, sales, first_order | terms)
                 sales[name] = call(SHOP, "terms", order=name, time=when, **terms)
+                sold[name] = group
                 break
             except OSError as error:
                 if "another feature" not in str(error):
                     raise
-        else:
-            name = f"{id}+{len(sales) + 1}" if sales else id
-            call(SHOP, "orders", order=name, **terms, **{"time": when, **first})
-            sales[name] = call(SHOP, "terms", order=name, time=when, **terms)
-        sold[name] = group
     return sold
 
 
+def send_first_order(name: str, sales: dict[str, Json], fields: Json) -> None:
+    """Begin a sale. One that the service has recovered after a restore also needs this order."""
+    if name not in sales or all(each["order"] != name for each in sales[name]["orders"]):
+        call(SHOP, "orders", order=name, **fields)
+
+
 def follow_subscription(data: Json, when: str) -> list[str]:
+    """State a subscription's terms, or cancel its keys. Return its sales."""
     id, start, period = data["id"], data["created_at"], data.get("current_billing_period")
-    sold = sell(id, find_items(data, is_recurring=True), when, time=start, expires=start)
-    for name, sale in read_sales(id).items():
+    sold = sell(id, find_items(data, is_recurring=True), when, {"time": start, "expires": start})
+    sales = read_sales(id)
+    for name in sales:
         is_removed = sold and name not in sold  # With no item at all, custom_data may be missing.
         if is_removed or data["status"] not in ("active", "trialing", "past_due"):
             call(SHOP, "cancellations", order=name, time=when)
+        elif sold and period and data["status"] == "past_due":
+            call(SHOP, "terms", order=name, time=when, expires=period["starts_at"], past_due=True)
         elif sold and period:
-            end = period["ends_at"][:10]
-            if data["status"] == "past_due":  # Paddle begins a period before it is paid.
-                orders = " ".join(each["terms"] for each in sale["orders"] if not each["refunded"])
-                paid = [day for day in re.findall(r"--expires (\S+)", orders) if day <= end]
-                end = max([period["starts_at"][:10], *paid])
-            call(SHOP, "terms", order=name, time=when, expires=end)
+            call(SHOP, "terms", order=name, time=when, expires=period["ends_at"])
+    if len(sales) > 1:  # A refund may have arrived before this event added a product.
+        query = "SELECT id FROM payments WHERE json_extract(json, '$.subscription') = ?"
+        for (payment,) in DB.execute(query, [id]).fetchall():
+            refund_added_products(payment, save_payment(payment, {}, {}))
     return list(sold)
 
 
 def follow_payment(data: Json, when: str) -> list[str]:
+    """Sell a payment's one-time items, and renew its subscription. Return the orders."""
     id, start, subscription = data["id"], data["created_at"], data.get("subscription_id")
     once = find_items(data, is_recurring=False)
-    orders = sell(f"{id}-once" if subscription else id, once, start)
+    orders = sell(f"{id}-once" if subscription else id, once, start, {"time": start})
     items, period = find_items(data, is_recurring=True), data.get("billing_period")
+    fields: Json = {"count": len(data.get("details", {}).get("line_items") or data["items"])}
     buys_time = data["origin"] not in ("subscription_charge", "subscription_payment_method_change")
     if subscription and period and buys_time:
-        if data["origin"] == "subscription_update":  # Its quantities may be differences.
+        if items and data["origin"] == "subscription_update":  # Quantities may be differences.
             sales = read_sales(subscription)
             sold = {name: items[p] for name in sales if (p := sales[name]["product"]) in items}
         else:
-            sold = sell(subscription, items, start, expires=start)
+            sold = sell(subscription, items, start, {"time": start, "expires": start})
         for name, group in sold.items():
             order = id + name.removeprefix(subscription)
             call(SHOP, "orders", order=order, time=when, renews=name, expires=period["ends_at"])
             orders[order] = group
+        if sold and data["origin"] != "subscription_update":  # It pays for a whole period.
+            fields |= {"subscription": subscription, "period": period}
     elif items:
         log(f"{id}: no key for its recurring items, because it pays for no subscription's period")
     lines = {name: [line for item in orders[name] for line in item["lines"]] for name in orders}
-    count = len(data.get("details", {}).get("line_items") or data["items"])
-    return settle(id, {"orders": lines, "count": count}, {})
+    return settle(id, save_payment(id, fields | {"orders": lines}, {}))
 
 
 def follow_adjustment(data: Json, when: str) -> list[str]:
-    kind, status = data["action"].removesuffix("_reverse"), data["status"]
-    is_reversal = kind != data["action"]
+    """Apply a final refund or chargeback of whole items, or its reversal. Return the orders."""
+    id, kind = data["transaction_id"], data["action"].removesuffix("_reverse")
+    status, is_reversal = data["status"], kind != data["action"]
     lines = [each.get("item_id", "") for each in data["items"] if each["type"] == "full"]
     lines = ["all"] if data.get("type") == "full" else lines
     is_final = status == "approved" or (status == "reversed" and not is_reversal)
     if kind not in ("refund", "chargeback", "chargeback_warning") or not is_final or not lines:
         return []
     change = [when, kind, lines, status == "approved" and not is_reversal]
-    return settle(data["transaction_id"], {}, {f"{data['id']} {status}": change})
+    orders = settle(id, save_payment(id, {}, {f"{data['id']} {status}": change}))
+    if not orders:
+        log(f"{id}: its adjustment is saved, but this payment has no key so far")
+    return orders
 
 
-def settle(id: str, facts: Json, adjustments: Json) -> list[str]:
-    """Save a payment or its adjustment, whichever comes first, and refund or restore its orders."""
+def save_payment(id: str, fields: Json, adjustments: Json) -> Json:
+    """Add to a payment's record, and return it. An adjustment may arrive before its payment."""
     row = DB.execute("SELECT json FROM payments WHERE id = ?", [id]).fetchone()
-    payment = (json.loads(row[0]) if row else {"adjustments": {}}) | facts
+    payment: Json = (json.loads(row[0]) if row else {"adjustments": {}}) | fields
     payment["adjustments"] |= adjustments
     DB.execute("REPLACE INTO payments VALUES (?, ?)", [id, json.dumps(payment)])
+    return payment
+
+
+def settle(id: str, payment: Json) -> list[str]:
+    """Refund or restore each of a payment's orders, and return them."""
+    orders = payment.get("orders") or ({id: []} if call(SHOP, f"orders/{id}") else {})
+    if payment["adjustments"]:
+        for order, lines in orders.items():
+            call(SHOP, choose_route(id, payment, lines), order=order, time=time.time())
+        refund_added_products(id, payment)
+    return list(orders)
+
+
+def choose_route(id: str, payment: Json, own_lines: list[str]) -> str:
+    """An order is refunded if its own lines are, or the whole payment is."""
     latest: dict[tuple[str, str], bool] = {}  # By kind: a won chargeback does not undo a refund.
     for _, kind, lines, is_taken in sorted(payment["adjustments"].values()):
         latest |= {(kind, line): is_taken for line in lines}
     taken = {line for (_, line), is_taken in latest.items() if is_taken}
-    orders = payment.get("orders") or ({id: []} if call(SHOP, f"orders/{id}") else {})
-    if adjustments and not orders:
-        log(f"{id}: its adjustment is saved, but this payment has no key so far")
-    if orders and taken and "all" not in taken and "count" not in payment:  # An earlier sale.
+    if taken and "all" not in taken and "count" not in payment:  # An earlier sale.
         payment["count"] = len(call(PADDLE, f"transactions/{id}")["data"]["details"]["line_items"])
-    for order, lines in orders.items() if latest else ():
-        is_full = "all" in taken or len(taken) >= payment.get("count", 1)
-        route = "refunds" if is_full or (lines and taken >= set(lines)) else "refund-reversals"
-        call(SHOP, route, order=order, time=time.time())
-    return list(orders)
+    is_full = "all" in taken or len(taken) >= payment.get("count", 1)
+    return "refunds" if is_full or (own_lines and taken >= set(own_lines)) else "refund-reversals"
+
+
+def refund_added_products(id: str, payment: Json) -> None:
+    """A product that was added during a period has no order of that payment. Give it one."""
+    if not payment["adjustments"] or "period" not in payment:
+        return
+    start, end = payment["period"]["starts_at"], payment["period"]["ends_at"]
+    for name, sale in read_sales(payment["subscription"]).items():
+        order = id + name.removeprefix(payment["subscription"])
+        was_in_use = any(start[:19] <= fact["time"][:19] < end[:19] for fact in sale["facts"])
+        if was_in_use and order not in payment["orders"]:
+            call(SHOP, "orders", order=order, time=start, renews=name, expires=end)
+            call(SHOP, choose_route(id, payment, []), order=order, time=time.time())
 
 
 def apply(event: Json) -> None:
+    """Pass an event to its handler, and queue a mail for each key that it concerns."""
     kind, data = event["event_type"], event["data"]
     follow = {"subscription": follow_subscription, "adjustment": follow_adjustment}
     handler = follow_payment if kind == "transaction.completed" else follow.get(kind.split(".")[0])
     for order in handler(data, event["occurred_at"]) if handler else ():
         sale = call(SHOP, f"orders/{order}")
         if not sale["canceled"]:
-            key_hash = hashlib.sha256(sale["key"].encode()).hexdigest()
-            DB.execute(  # `due_s` is NULL once the key was sent.
-                "INSERT INTO mail VALUES (?, ?, ?, ?, 0) "
-                "ON CONFLICT (key_hash) DO UPDATE SET due_s = 0 WHERE due_s IS NOT NULL",
-                [key_hash, sale["order"], data["customer_id"], event["event_id"]],
-            )
+            queue_mail(sale, data["customer_id"], event["event_id"])
 
 
-def send_key(order: str, customer: str) -> None:
-    sale, message = call(SHOP, f"orders/{order}"), EmailMessage()
+def hash_key(sale: Json) -> str:
+    """Return what identifies a key in the database, which must not contain the key."""
+    return hashlib.sha256(sale["key"].encode()).hexdigest()
+
+
+def queue_mail(sale: Json, customer: str, event: str) -> None:
+    """Have a sale's key mailed at once, unless it was sent, in which case `due_s` is NULL."""
+    DB.execute(
+        "INSERT INTO mail VALUES (?, ?, ?, ?, 0) "
+        "ON CONFLICT (key_hash) DO UPDATE SET due_s = 0 WHERE due_s IS NOT NULL",
+        [hash_key(sale), sale["order"], customer, event],
+    )
+
+
+def send_key(sale: Json, customer: str) -> None:
+    """Mail a sale's key to the address that Paddle has for the customer."""
+    message = EmailMessage()
     message["To"] = Address(addr_spec=call(PADDLE, f"customers/{customer}")["data"]["email"])
     message["From"], message["Subject"] = SENDER, f"Your activation key for {sale['product']}"
     message["Date"], message["Message-ID"] = formatdate(), make_msgid(domain=SMTP_HOST)
@@ -221,8 +280,13 @@ def send_keys() -> None:
             due = DB.execute("SELECT * FROM mail WHERE due_s < ?", [time.time()]).fetchall()
         for key_hash, order, customer, event, _ in due:
             try:
-                send_key(order, customer)
-                due_s, outcome = None, "was mailed"
+                if hash_key(sale := call(SHOP, f"orders/{order}")) == key_hash:
+                    send_key(sale, customer)
+                    due_s, outcome = None, "was mailed"
+                else:
+                    with LOCK:
+                        queue_mail(sale, customer, event)
+                    due_s, outcome = None, "was replaced, so only the new key is sent"
             except Exception as error:  # noqa: BLE001
                 due_s, outcome = time.time() + MAIL_RETRY_S, f"is not mailed yet: {error!r}"
             with LOCK:
@@ -232,6 +296,7 @@ def send_keys() -> None:
 
 
 def check_signature(header: str, body: bytes) -> None:
+    """Raise PermissionError unless Paddle has just signed this body."""
     sent = "".join(re.findall(r"\bts=([0-9]{1,12})", header)[:1])
     expected = hmac.digest(SECRET.encode(), sent.encode() + b":" + body, "sha256").hex()
     if not any(hmac.compare_digest(expected, h1) for h1 in re.findall("h1=([0-9a-f]+)", header)):
@@ -241,9 +306,12 @@ def check_signature(header: str, body: bytes) -> None:
 
 
 class Receiver(BaseHTTPRequestHandler):
+    """Paddle retries an event until it gets the status 200."""
+
     timeout = TIMEOUT_S
 
     def do_POST(self) -> None:
+        """Check and apply one event, and log why if that fails."""
         status, body = 413, b""  # The status is that of the step that fails.
         try:
             if not 0 <= (size := int(self.headers.get("Content-Length", 0))) <= 2**20:

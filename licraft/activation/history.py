@@ -6,7 +6,7 @@ Events count in the order of their times, so it does not matter when or how ofte
 from __future__ import annotations
 
 import re
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from datetime import date
 from typing import NamedTuple
 
@@ -17,6 +17,8 @@ FIRST_ORDER, RENEWAL, CANCELLATION = "first order", "renewal", "cancellation"
 RECOVERY = "recovery"
 """The terms in a ticket, which stand in for the orders that a restored backup is missing."""
 NEVER = "never"
+PAST_DUE = " (past due)"
+"""Follows a fact's `expires` if the fact only takes back the unpaid time after that day."""
 _NO_END = date.max.toordinal() + 1
 
 
@@ -60,48 +62,101 @@ def _select_payments(events: list[Event]) -> list[Event]:
     return [each for each in events if each.kind not in (FACT, CANCELLATION)]
 
 
+@dataclass(slots=True)
+class _Replay:
+    """A key's terms so far, and what later events need to know about the earlier ones."""
+
+    refunded_days: set[int]
+    """The last days of refunded orders, except those that another order has paid for."""
+    product: str = ""
+    machines: int = 1
+    last_day: int = 0
+    first_last_day: int = 0
+    recovered_day: int = 0
+    paid_day: int = 0
+    is_refunded: bool = False
+    """Whether the latest period was refunded."""
+    granted_day: int = 0
+    granted_machines: int = 0
+    replaced_product: str = ""
+    """With the two above, what the vendor changed by hand. The shop's facts do not know of it."""
+    ordered_ms: int = -1
+    stated_ms: int = -1
+
+    def apply_order(self, event: Event) -> None:
+        """Apply a first order, a renewal or a recovery."""
+        if event.kind == FIRST_ORDER:
+            self.first_last_day = _find_last_day(event, 0)
+        is_period = event.expires and event.kind != RECOVERY
+        if is_period and (not event.is_refunded or _find_last_day(event, 0) in self.refunded_days):
+            self.is_refunded = event.is_refunded
+        is_grant = event.kind == RENEWAL and not event.is_shop
+        # A renewal inherits the terms that it leaves out, even from a refunded first order.
+        if not event.is_refunded or event.kind == FIRST_ORDER:
+            if event.product not in ("", self.product):
+                self.replaced_product = (self.replaced_product or self.product) if is_grant else ""
+                self.product = event.product
+            if event.machines:
+                self.machines, self.granted_machines = event.machines, event.machines * is_grant
+        if event.is_refunded:
+            return
+        self.ordered_ms = max(self.ordered_ms, event.time_ms)
+        if event.kind == RECOVERY:
+            self.recovered_day = _find_last_day(event, 0)
+        elif not event.expires:
+            self.last_day = self.last_day or self.first_last_day
+        else:
+            # An order without a time may be a repeat of one that the recovery includes.
+            current = max(self.last_day, self.recovered_day) if event.is_timed else self.last_day
+            day = _find_last_day(event, 0 if event.kind == FIRST_ORDER else current)
+            self.last_day = max(day, current) if event.is_shop else day
+            self.paid_day = max(self.paid_day, day)
+            if is_grant:
+                self.granted_day = day
+            if not event.is_shop and day == _find_last_day(replace(event, day=1), 0):
+                self.recovered_day = 0  # The vendor set a date.
+
+    def apply_fact(self, event: Event) -> None:
+        """Apply a fact, without taking away what the vendor has granted."""
+        if event.product not in ("", self.replaced_product):
+            self.product, self.replaced_product = event.product, ""
+        if event.machines:
+            self.machines = max(event.machines, self.granted_machines)
+        if not event.expires:
+            return
+        stated = _find_last_day(replace(event, expires=event.expires.removesuffix(PAST_DUE)), 0)
+        self.first_last_day = self.first_last_day or stated
+        is_past_due = event.expires.endswith(PAST_DUE)
+        day = max(stated, self.granted_day, self.paid_day if is_past_due else 0)
+        self.paid_day = min(self.paid_day, day)
+        if is_past_due or self.is_refunded or stated in self.refunded_days:  # It can only shorten.
+            self.last_day = min(self.last_day, day)
+            self.recovered_day = min(self.recovered_day, day)
+        else:
+            self.last_day, self.recovered_day = day, 0
+            self.stated_ms = event.time_ms - 1  # A cancellation wins a tie.
+
+
 def _apply_events(events: list[Event]) -> Terms:
     orders = _select_payments(events)
     days = {(_find_last_day(each, 0), each.is_refunded) for each in orders if each.expires}
-    refunded_days = {day for day, _ in days if (day, False) not in days}
-    product, machines = "", 1
-    last_day = first_last_day = recovered_day = 0
-    paid_ms = canceled_ms = -1
+    key = _Replay({day for day, _ in days if (day, False) not in days})
     for event in events:
-        if event.kind == CANCELLATION:
-            canceled_ms = event.time_ms
-            continue
-        # A renewal inherits the terms that it leaves out, even from a refunded first order.
-        if event.kind == FIRST_ORDER:
-            first_last_day = _find_last_day(event, 0)
-        if not event.is_refunded or event.kind == FIRST_ORDER:
-            product, machines = event.product or product, event.machines or machines
-        if event.kind == FACT and event.expires:
-            day = _find_last_day(event, 0)
-            first_last_day = first_last_day or day
-            if day not in refunded_days:  # Otherwise, it only restates a refunded payment.
-                last_day, recovered_day = day, 0
-                paid_ms = max(paid_ms, event.time_ms - 1)  # A cancellation wins a tie.
-        if event.is_refunded or event.kind == FACT:
-            continue
-        paid_ms = max(paid_ms, event.time_ms)
-        if event.kind == RECOVERY:
-            recovered_day = _find_last_day(event, 0)
-        elif not event.expires:
-            last_day = last_day or first_last_day
-        else:
-            # An order without a time may be a repeat of one that the recovery includes.
-            current = max(last_day, recovered_day) if event.is_timed else last_day
-            last_day = _find_last_day(event, 0 if event.kind == FIRST_ORDER else current)
-            if event.is_shop:
-                last_day = max(last_day, current)
-            elif last_day == _find_last_day(replace(event, day=1), 0):  # The vendor set a date.
-                recovered_day = 0
-    last_day = max(last_day, recovered_day)
+        if event.kind == FACT:
+            key.apply_fact(event)
+        elif event.kind != CANCELLATION:
+            key.apply_order(event)
+    last_day = max(key.last_day, key.recovered_day)
+    # An order revives any key, and a fact only one that the shop itself has canceled.
+    is_canceled = any(
+        each.time_ms > max(key.ordered_ms, key.stated_ms if each.is_shop else -1)
+        for each in events
+        if each.kind == CANCELLATION
+    )
     # A refund of the first order undoes the sale, and only another order can outlast that.
     is_undone = any(e.kind == FIRST_ORDER for e in orders) and all(e.is_refunded for e in orders)
-    is_canceled = canceled_ms > paid_ms or not last_day or is_undone
-    return Terms(product, machines, (last_day or first_last_day) % _NO_END, is_canceled)
+    is_ended = is_canceled or not last_day or is_undone
+    return Terms(key.product, key.machines, (last_day or key.first_last_day) % _NO_END, is_ended)
 
 
 def _find_last_day(event: Event, current: int) -> int:

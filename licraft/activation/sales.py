@@ -84,7 +84,7 @@ class SalesDesk:
     def state_terms(self, name: str, terms: OrderTerms, time_ms: int) -> Sale:
         """Record a fact: a key's terms as of some time. One with a last day may begin a sale.
 
-        `terms.expires` is an ISO date or `never`.
+        `terms.expires` is an ISO date or `never`, which `history.PAST_DUE` may follow.
         """
         _check_order_name(name)
         self._check_time(time_ms)
@@ -289,6 +289,7 @@ class SalesDesk:
         """Return the JSON fields of a single sale, with its key, orders and refusals."""
         events = history.sort_events(self._store.list_events(sale.id))
         refunded = {each.name for each in events if each.is_refunded}
+        machines = {each.name: each.machines or None for each in _select_orders(events)}
         refusals = self._store.list_refusals(sale.id)
         key = derive_key(self._directory, sale.name) if sale.name else None
         if replacements := self._store.list_replacements(sale.id):
@@ -297,7 +298,12 @@ class SalesDesk:
             "key": key,
             **self.describe(sale),
             "orders": [
-                {"order": each.name, "terms": each.terms, "refunded": each.name in refunded}
+                {
+                    "order": each.name,
+                    "terms": each.terms,
+                    "machines": machines.get(each.name),
+                    "refunded": each.name in refunded,
+                }
                 for each in self._store.list_orders(sale.id)
             ],
             "facts": [_describe_fact(each) for each in events if each.kind == FACT],

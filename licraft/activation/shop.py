@@ -12,7 +12,7 @@ from typing import Annotated, Any
 
 from msgspec import Meta, Struct
 
-from licraft.activation.history import NEVER
+from licraft.activation.history import NEVER, PAST_DUE
 from licraft.activation.sales import MAX_MACHINES, OrderConflict, OrderTerms, SalesDesk
 from licraft.activation.service import ActivationService, Refusal
 from licraft.activation.store import Store
@@ -65,6 +65,7 @@ class TermsRequest(ShopRequest):
     product: _Text | None = None
     machines: _Machines | None = None
     expires: _Text | float | None = None
+    past_due: bool | None = None
 
 
 class ReplacementRequest(ShopRequest):
@@ -128,6 +129,10 @@ def handle(service: ActivationService, request: ShopRequest) -> dict[str, Any]:
             sale = desk.sell(order, terms, _parse_time_ms(request.time))
         elif isinstance(request, TermsRequest):
             expires = None if request.expires is None else _parse_last_day(request.expires)
+            if request.past_due:
+                if not expires:
+                    raise LicenseError("past_due needs expires: the day when the payment was due")
+                expires += PAST_DUE
             time_ms = _parse_time_ms(request.time)
             assert time_ms is not None
             terms = OrderTerms(request.product, request.machines, expires)

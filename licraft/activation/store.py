@@ -126,7 +126,7 @@ class Event:
     product: str = ""
     machines: int = 0
     expires: str = ""
-    """A date, a length, or `never`."""
+    """A date, a length, or `never`. In a fact, `history.PAST_DUE` may follow."""
     is_shop: bool = False
     is_refunded: bool = False
 

@@ -133,12 +133,12 @@ class Customer:
     async def longer_fact(self):
         self.send("terms", 2, expires=str(self.world.day(200)))
         self.send("terms", 1, expires=str(self.world.day(3)))
-        self.bought = replace(self.bought, last_day=200, end="")
+        self.bought = replace(self.bought, last_day=200)  # The vendor's cancellation stands.
 
     async def shorter_fact(self):
         self.send("terms", 2, expires=str(self.world.day(9)))
         self.send("terms", 1, expires=str(self.world.day(200)))
-        self.bought = replace(self.bought, last_day=9, end="")
+        self.bought = replace(self.bought, last_day=9)
 
     async def upgrading_fact(self):
         self.send("terms", 1, product="gold")

@@ -8,6 +8,7 @@ import ssl
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from itertools import permutations
 from pathlib import Path
 from threading import Thread
 
@@ -24,6 +25,7 @@ from support.external.paddle import build_period as period
 from support.external.paddle import build_subscription as subscription
 from support.network.loopback import free_ports
 from support.real.activation import ActivationVendor
+from support.real.activation_routes import Shop
 
 pytestmark = pytest.mark.gate
 pytest_plugins = ["support.external.recipients"]
@@ -120,7 +122,22 @@ def build_histories():
     warned = [bought, adjustment("txn_1", -8, "chargeback_warning")]
     late_charge = item(quantity=4) | {"proration": {"billing_period": period((-20, -9))}}
     prorated = payment("txn_2", -5, (-5, 10), [item(quantity=2)], "subscription_update")
+    failing = [
+        subscription("updated", -1, (-1, 29)),
+        subscription("past_due", 0, (-1, 29), "past_due"),
+    ]
     subscriptions = {
+        "refunded, and then past due": ([*signup(-1), adjustment("txn_1", -9), *failing], ENDED),
+        "past due twice": ([*overdue, subscription("updated", 0, (0, 30), "past_due")], ENDED),
+        "extra charge unpaid": (
+            [*signup(10), subscription("past_due", -2, (-40, 10), "past_due")],
+            key(10),
+        ),
+        "date moved and refunded": (
+            [*signup(10), subscription("updated", -5, (-40, 11)), adjustment("txn_1", -3)],
+            ENDED,
+        ),
+        "too many seats": (signup(10, [item(quantity=1200)]), key(10, 1000)),
         "seats": (signup(10, [item(quantity=3, owner="product")]), key(10, 3)),
         "renewed": (renewed, key(21)),
         "renewal refunded": ([*renewed, adjustment("txn_2", -3)], ENDED),
@@ -224,6 +241,38 @@ def test_each_history_leaves_the_right_keys_also_if_it_is_repeated(vendor, recei
                 found[name] = read_sales(vendor, f"{name}{step}")
             assert found == {name: sales for name, (_, sales) in histories.items()}
     assert "no key for pri_training" in receiver.read_log()
+    assert "allows 1000 machines, not 1200" in receiver.read_log()
+
+
+def test_a_refund_reaches_the_key_of_a_feature_that_replaced_the_paid_one(vendor, receiver):
+    paid = payment("txn_1", -20, (-20, 10))
+    changed = subscription("updated", -10, (-20, 10), items=[item("cam")])
+    earlier = [payment("txn_0", -40, (-40, -20)), adjustment("txn_0", -1)]
+    with receiver.run():
+        for turn, events in enumerate(permutations([paid, changed, adjustment("txn_1", -5)])):
+            prefix = f"feature{turn}"
+            receiver.send(*rename(events, prefix))
+            assert set(read_sales(vendor, prefix).values()) == {ENDED}, turn
+            won = adjustment("txn_1", -2, status="reversed")
+            receiver.send(*rename([won, *earlier], prefix))
+            assert ("cam", 1, format_day(10)) in read_sales(vendor, prefix).values(), turn
+
+
+def test_a_purchase_that_a_restore_has_lost_can_be_refunded(receiver, tmp_path):
+    shop = Shop(tmp_path / "vendor")
+    shop.init()
+    receiver.settings |= {"SERVICE_URL": shop.url, "SHOP_TOKEN": shop.run("token").stdout.strip()}
+    shop.back_up()
+    bought = payment("txn_1", -3)
+    with receiver.run():
+        with shop.serve():
+            receiver.send(bought)
+        ticket = shop.activate(read_key(shop, "txn_1"), "a")
+        shop.restore()
+        assert shop.renew(ticket).feature == "cad"
+        with shop.serve():
+            receiver.send(bought, adjustment("txn_1", -1))
+    assert "refunded" in shop.renew(ticket)
 
 
 def test_each_product_of_a_subscription_keeps_its_key(vendor, receiver):
@@ -275,6 +324,11 @@ def test_a_vendor_switches_from_the_receiver_of_1_1(receiver, api, tmp_path, own
         adjustment("txn_3", -20, "chargeback"),
     ]
     unrepeated = payment("txn_4", -30)
+    yearly = [
+        subscription("updated", -5, (-5, 360), items=items),
+        payment("txn_6", -5, (-5, 360), items, "subscription_update"),
+        adjustment("txn_6", -1),
+    ]
     api.entities["/transactions/old.txn_4"] = unrepeated["data"]
     later = [
         payment("txn_5", -9, (-9, 21), items),
@@ -285,11 +339,12 @@ def test_a_vendor_switches_from_the_receiver_of_1_1(receiver, api, tmp_path, own
         with receiver.run(old):
             receiver.send(*rename([*earlier, unrepeated], "old"))
         key = read_key(vendor, "old.sub_1")
+        vendor.sell("seats --renews old.sub_1 --machines 3")
         with receiver.run():
-            receiver.send(*rename(earlier + later, "old"))
+            receiver.send(*rename(earlier + later + yearly, "old"))
     lifetime = ("cad", 1, None)
     assert read_sales(vendor, "old") == {
-        "sub_1": ("cad", 1, format_day(21)),
+        "sub_1": ("cad", 3, format_day(21)),
         "txn_2": lifetime,
         "txn_3": lifetime,
         "txn_4": ENDED,
@@ -309,6 +364,22 @@ def test_a_key_is_mailed_once_despite_concurrent_events_and_a_restart(vendor, re
     assert [(to, mail.get_content().split()[-1]) for to, mail in box.mails] == [
         (["buyer@example.com"], read_key(vendor, order)) for order in ("mail.sub_1", "mail.txn_2")
     ]
+
+
+def test_a_key_that_is_replaced_before_its_mail_is_sent_once(vendor, receiver, api, box):
+    text = RECEIVER.read_text().replace("MAIL_RETRY_S = 300", "MAIL_RETRY_S = 0")
+    first, last = rename([payment("txn_1", -1), payment("txn_2", -1)], "leak")
+    customer = api.entities.pop("/customers/ctm_1")
+    with receiver.run(text):
+        receiver.send(first)
+    vendor.run("replace leak.txn_1")
+    api.entities["/customers/ctm_1"] = customer
+    with receiver.run(text):
+        receiver.wait_for_log("leak.txn_1 was mailed")
+        receiver.send(first, last)
+        receiver.wait_for_log("leak.txn_2 was mailed")
+    keys = [mail.get_content().split()[-1] for _, mail in box.mails]
+    assert keys == [read_key(vendor, f"leak.txn_{n}") for n in (1, 2)]
 
 
 def test_a_failed_mail_is_logged_and_retried_also_after_a_restart(receiver, api, box):

@@ -33,6 +33,10 @@ def fact(when, expires=None, **fields):
     return build("terms", when, expires, **fields)
 
 
+def overdue(when, expires):
+    return fact(when, expires, past_due=True)
+
+
 def cancel(when):
     return build("cancellations", when)
 
@@ -78,6 +82,15 @@ HISTORIES = {
     "refund of all": (CANCELED, 1, [fact(0, 60), pay(1, "b", 60), refund(2, "b")]),
     "refund of the first": (CANCELED, 1, [first(0, 30), fact(1, 40), refund(2, "sub")]),
     "first of two": (70, 1, [first(0, 30), pay(1, "b", 60), fact(2, 70), refund(3, "sub")]),
+    "moved and refunded": (5, 1, [first(0, 5), pay(1, "b", 60), fact(2, 61), refund(3, "b")]),
+    "moved, then refunded": (9, 1, [first(0, 5), fact(1, 9), pay(2, "b", 60), refund(3, "b")]),
+    "shortened after a refund": (3, 1, [first(0, 5), pay(1, "b", 60), refund(2, "b"), fact(3, 3)]),
+    "past due": (30, 1, [first(0, 30), fact(1, 60), overdue(2, 30)]),
+    "past due twice": (30, 1, [first(0, 30), fact(1, 60), overdue(2, 30), overdue(3, 60)]),
+    "past due after a trial": (9, 1, [first(0, 1), fact(1, 39), overdue(2, 9)]),
+    "past due, but paid": (60, 1, [first(0, 30), pay(1, "b", 60), overdue(2, 30)]),
+    "past due, moved earlier": (9, 1, [first(0, 90), fact(1, 9), fact(2, 39), overdue(3, 9)]),
+    "past due and canceled": (CANCELED, 1, [first(0, 30), cancel(1), overdue(2, 30)]),
     "reversed": (30, 1, [first(0, 30), refund(1, "sub"), reverse(2, "sub")]),
     "reversed at once": (30, 1, [first(0, 30), refund(1, "sub"), reverse(1, "sub")]),
     "refunded again": (CANCELED, 1, [first(0, 30), reverse(2, "sub"), refund(3, "sub")]),
@@ -117,6 +130,7 @@ def test_any_order_and_repetition_of_timed_requests_gives_the_same_sale(shop, se
         choices = [
             *[fact(when, expires, **draw_terms())] * 2,
             fact(when, machines=number + 1),
+            overdue(when, expires),
             cancel(when),
             refund(when, rng.choice(orders)),
             reverse(when, rng.choice(orders)),
@@ -133,6 +147,31 @@ def test_any_order_and_repetition_of_timed_requests_gives_the_same_sale(shop, se
     expected = play("in order ", requests)
     for turn in range(4):
         assert play(f"{turn}-", rng.sample(requests * 2, 2 * len(requests))) == expected
+
+
+def test_only_an_order_revives_a_key_that_the_vendor_has_canceled(shop):
+    shop.send("orders", **first(0, 30)[1])
+    shop.run("cancel sub")
+    later = {"time": time.time() + 60, "expires": str(day(60))}
+    assert shop.send("terms", order="sub", **later)["canceled"]
+    assert not shop.send("orders", order="b", renews="sub", **later)["canceled"]
+
+
+def test_facts_leave_what_the_vendor_has_granted_until_that_is_refunded(shop):
+    def state(ahead_s, product, machines):
+        terms = {"product": product, "machines": machines, "expires": str(day(30))}
+        sale = shop.send("terms", order="sub", time=time.time() + ahead_s, **terms)
+        return sale["product"], sale["machines"], sale["expires"]
+
+    for product in ("pro", "gold"):
+        shop.init(f"--feature cad --product {product}")
+    shop.send("orders", **first(0, 30)[1])
+    shop.sell("gift --renews sub --product pro --machines 3 --expires never")
+    assert state(60, "cad", 1) == ("pro", 3, None)
+    assert state(70, "gold", 5) == ("gold", 5, None)
+    assert state(80, "cad", 1) == ("cad", 3, None)
+    shop.run("refund gift")
+    assert state(90, "cad", 1) == ("cad", 1, str(day(30)))
 
 
 def test_a_fact_makes_the_key_that_its_first_order_would_have(shop):
@@ -163,6 +202,8 @@ def test_a_first_order_without_a_product_leaves_it_to_the_facts(shop):
         ("terms", 400, {"time": "2999-01-01", "expires": "2040-01-01"}),
         ("terms", 400, {"order": "a\n", "expires": "2040-01-01"}),
         ("terms", 400, {"renews": 1}),
+        ("terms", 400, {"past_due": True}),
+        ("terms", 400, {"expires": "2040-01-01 (past due)"}),
         ("terms", 400, {"product": "cam"}),
         ("terms", 400, {"machines": 0}),
         ("terms", 409, {"order": 2, "expires": None, "machines": 2}),
