@@ -213,7 +213,10 @@ class ExecSeats:
         from licraft.cli.exec.client_handoff import choose_grace_s
         from licraft.util.value_parsing import format_duration
 
-        return format_duration(choose_grace_s(seat._checkout, self._grace_s))
+        grace_s = choose_grace_s(seat._checkout, self._grace_s)
+        if seat._checkout.is_activation and grace_s < 60:  # See `_reacquire_activation`.
+            return f"{format_duration(grace_s)}, or about a minute if this machine has slept"
+        return format_duration(grace_s)
 
     @property
     def checkouts(self) -> Sequence[Seat | FastCheckout]:
