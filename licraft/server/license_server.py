@@ -232,11 +232,12 @@ class LicenseServer:
             lambda _: audit_log.write_new_records(self.state.audit),
             lambda applied: self._refresh_servers_and_policy() if applied.events else None,
             # Before granting newly allocated seats, the server must know what they are for: a
-            # checkout that moved here, or the requests that borrowed them.
+            # checkout that moved here, the requests that borrowed them, or a new license's terms.
             dispatch_by_event_type(
                 {
                     CheckoutMoved: lambda event: mover.on_checkout_moved(event, self.state.index),
                     SeatsBorrowed: borrower.on_seats_borrowed,
+                    LicenseChanged: lambda event: license_manager.refresh(event.resized),
                 }
             ),
             dispatch_by_event_type(
@@ -258,7 +259,6 @@ class LicenseServer:
                     GroupChanged: self._on_group_changed,
                     RequestLoan: lender.schedule_lend_response,
                     RequestHandover: mover.on_handover_requested,
-                    LicenseChanged: lambda event: license_manager.refresh(event.resized),
                     SiteChanged: self.sites.on_site_changed,
                     ServeFirst: lambda event: grants.wait_queue.move_to_front(event.id),
                     PreferLeader: lambda event: leader.transfer_leadership(event.server),
