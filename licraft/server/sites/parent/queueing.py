@@ -90,6 +90,8 @@ class SiteQueue:
         new = _SiteRequests(request.instance, request.serial, catalog.digest, timeout)
         started = []
         is_same = old is not None and (old.instance, old.digest) == (new.instance, new.digest)
+        if old is not None and old.digest != new.digest:
+            self._keep_turns(old)
         held = list_held_seats(self._context.state, site, request.instance)
         for feature, each in islice(_iter_listed(site, held, request, catalog), _MAX_LISTED):
             key = feature, each.without_age()
@@ -112,6 +114,11 @@ class SiteQueue:
         self._sites[name] = new
         if started:
             await asyncio.wait(started, timeout=_JOIN_S)
+
+    def _keep_turns(self, requests: _SiteRequests) -> None:
+        """Give a site time to list its requests again, under the classes of a new license."""
+        for feature in {*requests.earliest, *(feature for feature, _ in requests.listed)}:
+            self._grants.wait_queue.pause(self._grants.queue(feature))
 
     def update_earliest(
         self,
