@@ -33,26 +33,15 @@ consistency:
     class: figure
     fault: The same as seed 34000275.
     error: wrong assigned in the API
-  - seed: 20272599
-    class: figure
-    fault: The command `free` shows too few seats while a request waits for a limited product.
-    error: too few free in free
   - seed: 20273422
     class: model
     fault: A client joins a seat that the pool already counts at its version. The model counts it only now.
     error: granted despite terms
-  - seed: 500165
-    class: order
-    fault: A later request is served first.
-    error: served out of turn
   - seed: 20270226
-    class: figure
-    fault: The command `free` shows too few seats.
+    class: denial
+    fault: An offline seat of a replaced code blocks its edition and its version, which is reserved. `free` rightly
+      shows what the pool would grant.
     error: too few free in free
-  - seed: 34000295
-    class: order
-    fault: A later request is served first when a vendor key is sold again.
-    error: served out of turn
   - seed: 34000275
     class: figure
     fault: A named user has two places after an edition was renewed, sold again and withdrawn again.
@@ -87,10 +76,6 @@ consistency --sites:
     class: denial
     fault: A request waits at a site beside an offline seat whose code was replaced.
     error: left waiting for no reason
-  - seed: 20270119
-    class: order
-    fault: A later request is served first after a renewal.
-    error: served out of turn
 
 # For property tests, the seed is that of --hypothesis-seed, with the profile `soak`.
 tests/property/checkouts/test_seat_machine.py::TestSeats::runTest:
@@ -112,5 +97,6 @@ tests/property/checkouts/test_queue_model.py::test_the_pool_serves_and_lists_its
 tests/property/checkouts/test_waiting_machine.py::TestOrder::runTest:
   - seed: 20270102
     class: order
-    fault: Seats for several requests return at once, and a later one is served just before an earlier one.
+    fault: Seats for several requests return at once. All of them are served, but their servers grant in parallel,
+      so a later one can be first by a fraction of a second.
     error: = turn(WaitingClient(

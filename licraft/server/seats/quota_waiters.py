@@ -39,6 +39,8 @@ CODE_SET_INFIX = "/codes "
 OVERTAKING_LANE = "overtake"
 KEPT_LANE = "kept"
 """The lane of the requests that keep a quota while they wait for something else."""
+STANDBY_LANE = "standby"
+"""The lane of the requests that keep a quota while earlier ones have the room in another limit."""
 _LANE_SEPARATOR = "\t"
 _SAMPLED_RANKS = (1, 2, 3, 4, 5, 6, 7, *(2**power for power in range(3, 21)))
 

@@ -287,7 +287,9 @@ def run(seed: int):
 @pytest.mark.gate
 @given(st.integers(0, 2**32))
 @example(75)  # Sharers at two servers ask at once for a lingering seat.
+@example(496)  # A new policy holds back a request at its own limit, so it does not fill another.
 @example(1594)  # A waiting request leaves too little room in a limit for the next, which keeps it.
+@example(6042)  # One checkin unblocks a user's requests at two servers, and one seat is reserved.
 @example(16671)  # A new reservation keeps a user from her lingering seat.
 @examples(0.25)
 def test_the_pool_serves_and_lists_its_queue_as_the_model_does(seed):

@@ -51,6 +51,7 @@ from licraft.server.license.code_selection import CodeSelector
 from licraft.server.seats.quota_waiters import (
     CODE_SET_INFIX,
     OVERTAKING_LANE,
+    STANDBY_LANE,
     Precedence,
     QuotaWaiterRegistry,
     add_lanes,
@@ -65,6 +66,8 @@ _RESERVED = "reserved"
 _CAPS = (QuotaKind.CAP, QuotaKind.MEMBERS, QuotaKind.TABLE)
 _VERSIONS = (QuotaKind.VERSION, QuotaKind.RESERVED_VERSION)
 _WIDER_THAN_TERMS = (*_VERSIONS, QuotaKind.PROOFS)
+_COUNTED_IN_SEATS = (*_WIDER_THAN_TERMS, QuotaKind.TERMS, QuotaKind.LIMIT)
+"""The kinds of quotas that count a feature's own seats, as its reservations do."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -175,6 +178,8 @@ class QuotaChecker:
         if (demand := self._find_demand(request, plan)) is None:
             return ()
         part = self._build_part(request, plan, demand, overtakes=False)
+        if not self._can_ever_fit(part):
+            return ()  # Keeping them would only take them from others.
         unreserved = self._check_unreserved_seats(part, order)
         return add_lanes(list(part.quotas), part.lanes) + unreserved.quotas
 
@@ -259,8 +264,11 @@ class QuotaChecker:
             else:
                 # The earlier request may turn out to be blocked, so keep this request's position
                 # on its other quotas.
-                others = [each for each in part.quotas if each in awaited]
+                others = [each for each in part.quotas if each in awaited and each != name]
                 is_limit = _wait_reason(quota) is WaitReason.LIMIT
+                if is_limit:  # Those on standby will not take the room, so they do not fill it.
+                    owed -= self._count_owed(part, name, Precedence(order, STANDBY_LANE))
+                    is_limit = quota.needed + owed > quota.headroom
                 yield self._block(
                     part, quota, WaitReason.LIMIT if is_limit else WaitReason.SEATS, others
                 )
@@ -282,17 +290,18 @@ class QuotaChecker:
             names += self._code_waiters.name_short_versions(part.request, part.demand)
             version = part.demand.version
         names = add_lanes(list(dict.fromkeys(names)), part.lanes)
-        can_fit = self._can_ever_fit(part, quota)
+        if reason is WaitReason.LIMIT:
+            names = tuple(dict.fromkeys(names + add_lanes(others, [STANDBY_LANE])))
+        # A request for one seat holds up nothing, because it moves on once the quota has any room.
+        can_fit = quota.needed <= 1 or self._can_ever_fit(part)
         # It does not depend on whether the quota is full, or each grant would move the wait list.
         blocker = names, quota.needed, version, can_fit
         if not can_fit:
             return QuotaCheckResult((), blocker, reason, quota.kind in _CAPS)
         return QuotaCheckResult(names, blocker, reason, quota.kind in _CAPS, own[-1])
 
-    def _can_ever_fit(self, part: _Part, quota: Quota) -> bool:
-        """Return False if a request for several seats would not even fit into an empty pool."""
-        if quota.needed <= 1:
-            return True  # It holds up nothing, because it moves on once the quota has any room.
+    def _can_ever_fit(self, part: _Part) -> bool:
+        """Return False if a request would not even fit into an empty pool."""
         if self._quota_claimer.could_lease_enough(part.request, part.demand):
             fixed = (each for each in part.quotas.values() if each.kind not in _LEASED)
             return all(each.needed <= each.limit for each in fixed)
@@ -357,9 +366,7 @@ class QuotaChecker:
         quota = part.reserved
         if quota is None or (quota.needed <= 0 and not quota.is_short):
             return _UNLIMITED
-        return self._check_reservations(
-            part.request, quota, part.demand, order, overtakes=part.overtakes
-        )
+        return self._check_reservations(part, quota, order)
 
     def has_earlier_waiter(self, quota_check: QuotaCheckResult, order: QueueOrder) -> bool:
         """Return whether an earlier request is waiting on any of the checked quotas."""
@@ -488,16 +495,28 @@ class QuotaChecker:
         fits = None if headroom is None else lambda seats: seats <= headroom
         return self._quota_waiters.seats_ahead(name, order, fits)
 
-    def _check_reservations(
-        self,
-        request: SeatRequest,
-        quota: Quota,
-        demand: QuotaDemand,
-        order: QueueOrder,
-        *,
-        overtakes: bool,
-    ) -> QuotaCheckResult:
+    def _count_unblocked_ahead(self, part: _Part, order: QueueOrder, lane: str) -> int:
+        """Return the seats of the earlier requests in a lane that fit a quota beside this one.
+
+        One checkin can unblock several requests. Until their servers have published what else
+        they need, they are known only by the quota that has blocked them.
+        """
+        waiters = self._quota_waiters
+        if part.overtakes or part.is_step or waiters.is_empty():
+            return 0
+        return max(
+            (
+                waiters.count_owed(name, Precedence(order, lane), quota.headroom)
+                for name, quota in part.quotas.items()
+                if quota.kind in _COUNTED_IN_SEATS
+                and quota.needed + waiters.seats_ahead(name, order) <= quota.headroom
+            ),
+            default=0,
+        )
+
+    def _check_reservations(self, part: _Part, quota: Quota, order: QueueOrder) -> QuotaCheckResult:
         """Check the request against the seats reserved for its group plus the unreserved seats."""
+        request, demand, overtakes = part.request, part.demand, part.overtakes
         quotas = self._replicated.state.quotas
         reserved = demand.reserved
         count = quota.needed
@@ -510,7 +529,8 @@ class QuotaChecker:
             return QuotaCheckResult((), (own, request.count), WaitReason.RESERVATION)
         headroom = quota.headroom if overtakes else None
         names = [own]
-        ahead = self._seats_ahead(own, order, headroom)
+        unblocked = self._count_unblocked_ahead(part, order, "" if own == common else own)
+        ahead = max(unblocked, self._seats_ahead(own, order, headroom))
         own_idle = quotas.idle_reserved_seats(in_service, in_service, reserved)[own]
         if own != common and count + ahead > own_idle:
             names.append(common)
