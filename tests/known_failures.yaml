@@ -52,17 +52,13 @@ consistency:
     error: wrong cause not_licensed
 
 consistency --sites:
-  - seed: 20270748
-    class: denial
-    fault: A request waits at a site beside products that are paid with the seats of two codes.
-    error: left waiting for no reason
   - seed: 20271103
     class: denial
     fault: A request at a site for a version and a product waits, although the seats of two codes would do.
     error: left waiting for no reason
   - seed: 20271537
     class: denial
-    fault: The same as seed 20270748, for a booking.
+    fault: A booking waits at a site, because leveled products with a proof count against both vendor keys.
     error: left waiting for no reason
   - seed: 20270260
     class: denial

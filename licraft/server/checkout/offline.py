@@ -262,6 +262,7 @@ class OfflineCheckoutHandler:
         code_filter = await self._prefer_provable_seats(
             seat_request, structs.replace(code_filter, offline_s=request.seconds or 1.0)
         )
+        code_filter = self._name_signer(seat_request, code_filter)
         result = self._checkout(seat_request, code_filter)
         status, response = result if isinstance(result, tuple) else await result
         if isinstance(response, Problem):
@@ -380,6 +381,18 @@ class OfflineCheckoutHandler:
         # The policy's quotas and the product's are the same with a proof as without.
         demand = replace(demand, limits=(), reserved=(), product=None)
         return code_filter if self._quota_claimer.predict_denial(request, demand, own) else proved
+
+    def _name_signer(self, request: SeatRequest, code_filter: CodeFilter) -> CodeFilter:
+        """Name the key that will prove a product, or its units would count against every key.
+
+        For a feature's own seats, the state machine records that key.
+        """
+        provable = self._code_selector.select(request.feature, code_filter).provable
+        if not (provable and request.product) or self._state.version < COVERS_HOLDERS_SINCE:
+            return code_filter
+        if self._pricing.find_successor(request.feature, request.product, ()) is None:
+            return code_filter
+        return structs.replace(code_filter, vendors=provable.signers)
 
     def _is_behind_code_waiters(self, request: SeatRequest, demand: QuotaDemand) -> bool:
         """Return whether earlier requests need the free seats of the codes that it accepts."""

@@ -354,3 +354,19 @@ async def test_an_offline_seat_keeps_its_proof_if_a_request_follows_at_another_c
         assert shows_code(await first, sim)
         assert not isinstance(second, Problem)
         assert rival is take or not shows_code(second, sim)
+
+
+@pytest.mark.parametrize("has_two_tickets", [True, False])
+async def test_an_offline_seat_leaves_its_first_key_only_if_it_has_had_another(
+    pool, has_two_tickets
+):
+    async with pool:
+        first_units = units(pool, pool.key, 100)
+        await install(pool, first_units, price(pool, pool.key, 25))
+        seat = await take_offline(pool)
+        second_units, sim = units(pool, CUSTOMER, 100), price(pool, CUSTOMER, 25)
+        if has_two_tickets:
+            await install(pool, second_units, sim)
+            assert shows_code(await renew_offline(pool, seat), sim)
+        await install(pool, second_units, sim, first_units)
+        assert shows_code(await renew_offline(pool, seat), sim) == has_two_tickets
