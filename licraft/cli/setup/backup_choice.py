@@ -115,7 +115,8 @@ class BackupChooser:
                 problem = "backups of several pools" if keys else "no usable backup"
                 raise CommandError(f"{source} has {problem}: give --restore the file to use")
             ranked = [each for each in self.found if each.state.pool_key in keys]
-            ranked.sort(key=lambda x: (x.has_license, x.time, x.backup is None), reverse=True)
+            # Times are in whole seconds. In a tie, the later backup has the later name.
+            ranked.sort(key=lambda x: (x.has_license, x.time, not x.backup, x.path), reverse=True)
         problems: list[str] = []
         for each in ranked:
             if not (problem := self.find_problem(each)):

@@ -14,6 +14,7 @@ import sys
 import sysconfig
 import venv
 from contextlib import ExitStack
+from datetime import UTC
 from functools import partial
 from pathlib import Path
 
@@ -25,7 +26,9 @@ from support.real.desktop import Vendor, environment_with_home
 from support.runner.builds import build_shared
 
 from licraft.cli.main import cli
+from licraft.cli.pool.backup_contents import read_backup
 from licraft.cli.setup.backup_choice import read_stopped_server
+from licraft.cli.setup.backup_space import TIME_FORMAT
 from licraft.cli.setup.cold_backup import write_cold_backup
 from licraft.cli.setup.layout import Layout
 from licraft.cli.setup.services import stop_local_server
@@ -112,8 +115,8 @@ def record_history(directory, source, age_days, has_cold):
             machine.run("setup", "--user", "--uninstall", "--yes")
             (cold,) = layout.backups.glob("*.cold-backup")
             if age_days:  # File times are real. It is as old as the last daily backup.
-                last = max(layout.backups.glob("*.tgz"))
-                cold = cold.rename(last.with_suffix(".cold-backup"))
+                made = read_backup(max(layout.backups.glob("*.tgz"))).time.astimezone(UTC)
+                cold = cold.rename(cold.with_stem(f"office-{made:{TIME_FORMAT}}"))
         shutil.copytree(layout.backups, directory / "backups")
         if has_cold:
             machine.run("setup", "--user", "--restore", cold, "--now", "--yes")
