@@ -122,7 +122,7 @@ def test_lost_data_is_reported_and_an_uninstalled_server_can_be_restored(office,
     left = {path.parent for path in office.home.glob(".*/**/*") if not path.is_dir()}
     (cold,) = office.layout.backups.glob("*.cold-backup")
     left = {each for each in left if ".local/state" not in str(each)}
-    assert left == {office.layout.backups, cold / "pool"}
+    assert left == {office.layout.backups, cold, cold / "pool"}
     printed = office.setup("--restore", office.layout.backups, "--now", "--yes")
     assert "none of the server's data" in printed
     assert "Next steps" not in printed  # The vendor and the desktops need nothing.
