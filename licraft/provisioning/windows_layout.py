@@ -51,3 +51,12 @@ def list_access_lists() -> dict[Path, str]:
     }
     base = "O:BAD:P(A;OICI;FA;;;SY)(A;OICI;FA;;;BA)"
     return {directory: base + grant for directory, grant in grants.items()}
+
+
+def split_task_triggers(task: str) -> tuple[str | None, str]:
+    """Return the XML in a scheduled task's `Triggers` element, if it has one, and all the rest."""
+    before, tag, rest = task.replace("<Triggers />", "<Triggers></Triggers>").partition(
+        "<Triggers>"
+    )
+    triggers, _, after = rest.partition("</Triggers>")
+    return triggers if tag else None, before + after

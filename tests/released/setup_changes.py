@@ -61,6 +61,7 @@ FILES = [
     permit("group of the machine's file", "chgrp users", "/etc/licraft/licenses/office.licraft"),
     permit("mode of the backups", "chmod 750", "/var/backups/licraft"),
     permit("mode of the pool directory", "chmod 750", POOL),
+    permit("mode of the installed directory", "chmod 2755", "/etc/licraft"),
 ]
 """These need no real systemd."""
 
@@ -133,6 +134,17 @@ USER_UNITS = [
         f"systemctl --user enable --now {TIMER}",
     ),
 ]
+BEFORE_RENEWAL = [
+    edit("configuration before a renewal", "/etc/licraft/server.yaml", "# mine"),
+    edit(
+        "token before a renewal", "/etc/licraft/admin.token", "Hn4Rt7Yw2Qe9Lk3Zx6Cv8Bm1As5Df0GjUi"
+    ),
+    permit("mode of a renewed key", "chmod 440", "/etc/licraft/alpha-https.key"),
+    permit("mode of the directory before a renewal", "chmod 2711", "/etc/licraft"),
+]
+CLOSED_DIRECTORY = permit("closed directory", "chmod 2750", "/etc/licraft")._replace(
+    remains="chmod o+x /etc/licraft"
+)
 WRAPPER = Change(
     "wrapper of an installation by pip",
     "sed -i '2a export TZ=UTC' /opt/licraft/bin/licraft",

@@ -334,7 +334,7 @@ def _set_up(layout: Layout, options: _Options) -> None:
     service.is_fresh = bool(options.restore) or not layout.has_pool
     remaining = []
     if isinstance(service, SystemService) and not service.is_fresh:
-        remaining += installed_changes.adopt_edited_files(layout.pool)
+        remaining += installed_changes.adopt_edited_files(layout)
     if layout.has_pool or _adopt_existing_pool(layout, options):
         summary.assume_handed_over(layout.pool)
     else:
@@ -349,21 +349,22 @@ def _set_up(layout: Layout, options: _Options) -> None:
     _add_vendors(layout, options, bundled, keys[len(bundled) :])
     if isinstance(service, SystemService):
         move_data_to_system(read_own_server(layout.pool))
-    # A server with an expired certificate could not be reached after it starts.
-    with suppress(DeployError):
-        daily.renew_if_due(layout.pool)
-    outbound.start_on_same_route(layout.pool, service.start)
-    recovery.restore_state(layout, options.ttl_s, now=options.now)
-    if options.ttl_s:
-        capture_command(set_pool, "--ttl", f"{options.ttl_s:g}", "--dir", layout.pool)
-    growth.shorten_default_ttl(layout.pool)
-    if service.has_timer:
-        daily.expect_daily_backups(layout.pool, even_if_turned_off=service.is_fresh)
-    earlier_hosts = [earlier.host, *pool_contents.list_client_hosts(earlier)]
-    remaining += firewall.open_port(layout, earlier_hosts, is_requested=bool(options.firewall))
-    problems = outbound.try_downloads(layout.pool, service.start, had_updates=had_updates)
-    remaining += outbound.advise_on_route(read_own_server(layout.pool))
-    output = handover.write_handover_files(layout, options.output)
+    with installed_changes.keep_directory_mode(layout, remaining):
+        # A server with an expired certificate could not be reached after it starts.
+        with suppress(DeployError):
+            daily.renew_if_due(layout, remaining)
+        outbound.start_on_same_route(layout.pool, service.start)
+        recovery.restore_state(layout, options.ttl_s, now=options.now)
+        if options.ttl_s:
+            capture_command(set_pool, "--ttl", f"{options.ttl_s:g}", "--dir", layout.pool)
+        growth.shorten_default_ttl(layout.pool)
+        if service.has_timer:
+            daily.expect_daily_backups(layout.pool, even_if_turned_off=service.is_fresh)
+        earlier_hosts = [earlier.host, *pool_contents.list_client_hosts(earlier)]
+        remaining += firewall.open_port(layout, earlier_hosts, is_requested=bool(options.firewall))
+        problems = outbound.try_downloads(layout.pool, service.start, had_updates=had_updates)
+        remaining += outbound.advise_on_route(read_own_server(layout.pool))
+        output = handover.write_handover_files(layout, options.output)
     backup = daily.back_up(layout, quiet=True)
     if (view := ManagedPool(layout.pool, None).view) is None:
         raise DeployError("the server has stopped responding: repeat setup")

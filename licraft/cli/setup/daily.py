@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
@@ -20,7 +20,13 @@ from licraft.cli.pool.save import save
 from licraft.cli.pool.settings import set_pool
 from licraft.cli.renew import renew
 from licraft.cli.setup.backup_space import TIME_FORMAT, BackupSpace, is_superseded, list_backups
-from licraft.cli.setup.layout import SYSTEM_DATA_DIR, Layout, read_record
+from licraft.cli.setup.installed_changes import (
+    adopt_edited_files,
+    is_installed,
+    keep_directory_mode,
+    keep_permissions,
+)
+from licraft.cli.setup.layout import SYSTEM_DATA_DIR, Layout, read_own_server, read_record
 from licraft.cli.setup.programs import capture_command, run_command
 from licraft.errors import LicraftError
 from licraft.provisioning.directory_backup import back_up_directory
@@ -37,9 +43,15 @@ def run_daily_job(layout: Layout) -> None:
     """Renew the certificates if they expire soon, and make a backup even if that fails."""
     if not layout.has_pool or read_record(layout.pool).restoring:
         raise CommandError(f"{layout.pool} has no finished pool: run `licraft setup`")
+    advice: list[str] = []
     try:
-        renew_if_due(layout.pool)
+        if _is_renewal_due(layout.pool) or read_record(layout.pool).renewing:
+            advice += adopt_edited_files(layout)  # A renewal deploys all files.
+            with keep_directory_mode(layout, []):
+                renew_if_due(layout, advice)
     finally:
+        for line in advice:
+            print_message(line)
         if not is_stderr_terminal():  # Cron or a timer runs the job, not a person.
             expect_daily_backups(layout.pool, even_if_turned_off=False)
         back_up(layout, quiet=False, may_refuse=True)
@@ -60,10 +72,27 @@ def expect_daily_backups(directory: Path, *, even_if_turned_off: bool) -> None:
         print_message(f"the alert for missed backups could not be turned on: {error}")
 
 
-def renew_if_due(directory: Path) -> None:
+def renew_if_due(layout: Layout, advice: list[str]) -> None:
     """Renew the certificates of the pool's CA if one expires soon, or finish a renewal."""
+    directory = layout.pool
     record = read_record(directory)
-    is_due = any(
+    is_due = _is_renewal_due(directory)
+    if not (is_due or record.renewing):
+        return
+    record.renewing = True
+    record.save(directory)
+    keeps = is_installed(layout)
+    with keep_permissions(read_own_server(directory), advice) if keeps else nullcontext():
+        if is_due:
+            run_command(renew, "--dir", directory)
+        else:
+            Deployment(ManagedPool(directory, None)).run()
+    record.renewing = False
+    record.save(directory)
+
+
+def _is_renewal_due(directory: Path) -> bool:
+    return any(
         certificate.not_valid_after_utc < datetime.now(UTC) + RENEW_BEFORE
         for server in read_servers(directory)
         for setting in ("peer_tls", "api.tls")
@@ -71,16 +100,6 @@ def renew_if_due(directory: Path) -> None:
         and not has_external_certificate(server, setting)
         for certificate in read_certificates(path)[:1]
     )
-    if is_due:
-        record.renewing = True
-        record.save(directory)
-        run_command(renew, "--dir", directory)
-    elif record.renewing:
-        Deployment(ManagedPool(directory, None)).run()
-    else:
-        return
-    record.renewing = False
-    record.save(directory)
 
 
 def back_up(layout: Layout, *, quiet: bool, may_refuse: bool = False) -> Path:

@@ -9,11 +9,11 @@ from pathlib import Path
 
 from licraft.cli.deploy import own_files
 from licraft.cli.deploy.deployment import validate_certificates
-from licraft.cli.setup.layout import SYSTEM_CONFIG_DIR, read_own_server
+from licraft.cli.setup.layout import SYSTEM_CONFIG_DIR, Layout, read_own_server, read_record
 from licraft.cli.setup.pool_contents import read_vendor_keys
 from licraft.config.loading import load_settings
 from licraft.errors import LicraftError, SettingsError
-from licraft.provisioning.pool_directory import ROLES, ConfiguredServer
+from licraft.provisioning.pool_directory import ROLES, ConfiguredServer, read_servers
 from licraft.util.atomic_files import write_atomically
 from licraft.util.portable.accounts import change_owner, find_account
 
@@ -21,14 +21,23 @@ INSTALLED_CONFIG = SYSTEM_CONFIG_DIR / "server.yaml"
 _PUBLIC_SUFFIXES = (".crt", ".pub")
 
 
-def adopt_edited_files(pool: Path) -> list[str]:
+def is_installed(layout: Layout) -> bool:
+    """Return whether /etc/licraft has the files of a server that is still in this pool."""
+    if not (layout.is_system and INSTALLED_CONFIG.exists()):
+        return False
+    is_member = read_record(layout.pool).server in (x.name for x in read_servers(layout.pool))
+    return is_member and bool(own_files.has_same_secret(layout.pool, SYSTEM_CONFIG_DIR))
+
+
+def adopt_edited_files(layout: Layout) -> list[str]:
     """Copy the installed files that were edited into the pool directory, and return advice.
 
     If both copies were edited, the later one wins. Either way, the other is set aside.
     """
-    own = read_own_server(pool)
-    if not (INSTALLED_CONFIG.exists() and own_files.has_same_secret(pool, SYSTEM_CONFIG_DIR)):
+    if not is_installed(layout):
         return []
+    pool = layout.pool
+    own = read_own_server(pool)
     record = own_files.read_file(SYSTEM_CONFIG_DIR / own_files.format_record_name(own)) or b""
     deployed = record.decode(errors="replace").splitlines()
     try:
@@ -108,6 +117,28 @@ def keep_permissions(own: ConfiguredServer, advice: list[str]) -> Iterator[None]
             advice.append(
                 f"Setup has reset the permissions of {path}, because the server must be able to "
                 "read it, and other users must not."
+            )
+
+
+@contextmanager
+def keep_directory_mode(layout: Layout, advice: list[str]) -> Iterator[None]:
+    """Give /etc/licraft its owner and mode back after the block, unless the server is locked out.
+
+    Without a record of installed files, the mode may be that of a release before 1.1.
+    """
+    directory = SYSTEM_CONFIG_DIR
+    old = directory.stat() if is_installed(layout) and any(directory.glob(".installed-*")) else None
+    yield
+    if old is None or old.st_mode & stat.S_IWOTH:
+        return
+    is_open = old.st_mode & stat.S_IXOTH
+    if is_open or (old.st_mode & stat.S_IXGRP and old.st_gid == directory.stat().st_gid):
+        change_owner(directory, old.st_uid, old.st_gid)
+        directory.chmod(stat.S_IMODE(old.st_mode))
+        if not is_open:
+            advice.append(
+                f"Users of this machine cannot read the files in {directory / 'licenses'}. To let "
+                f"them, run:\nchmod o+x {directory}"
             )
 
 

@@ -199,9 +199,10 @@ class WindowsService(Service):
         """Create a task unless the administrator has disabled it. Return whether it is enabled."""
         query = run_program(find_system_program("schtasks"), "/query", "/tn", name, "/xml")
         exists = not (self.is_fresh or query.returncode)
-        is_enabled = not (exists and "<Enabled>false</Enabled>" in query.stdout)
+        triggers, settings = paths.split_task_triggers(query.stdout if exists else "")
+        is_enabled = "<Enabled>false</Enabled>" not in settings
         if not (exists and name == _DAILY_TASK):  # Only the other's command changes by release.
-            _create_task(name, command, arguments, is_enabled=is_enabled)
+            _create_task(name, command, arguments, triggers, is_enabled=is_enabled)
         if not is_enabled:
             self.remaining.append(
                 f"The task {name} is disabled. To enable it, run:\n"
@@ -328,8 +329,12 @@ def _replace_file(path: Path, content: bytes) -> None:
         own_files.delete_files([aside])
 
 
-def _create_task(name: str, command: str, arguments: str, *, is_enabled: bool) -> None:
-    description, trigger = _TASKS[name]
+def _create_task(
+    name: str, command: str, arguments: str, triggers: str | None, *, is_enabled: bool
+) -> None:
+    """Create or replace a task. It keeps its existing `triggers`, which may have been edited."""
+    description, default = _TASKS[name]
+    trigger = default if triggers is None else triggers
     action = {"command": escape(command), "arguments": escape(arguments)}
     task = _TASK.format(
         description=description, trigger=trigger, enabled=str(is_enabled).lower(), **action

@@ -12,8 +12,11 @@ from support.external.containers import podman_fixture as podman_fixture
 from licraft import __version__
 from released.setup_archives import find_archive
 from released.setup_changes import (
+    BEFORE_RENEWAL,
+    CLOSED_DIRECTORY,
     FILES,
     NO_BACKUP_ALERT,
+    POOL,
     ROUNDS,
     TIMER,
     USER_UNITS,
@@ -37,8 +40,14 @@ def test_a_repeated_setup_keeps_changes_to_files_and_units(tmp_path):
         f"{sys.executable} -m licraft setup --pool office --address 127.0.0.1",
         *list_steps(FILES, "licraft setup --yes"),
         f"systemctl enable --now {TIMER}; echo damaged > /etc/licraft/alpha.crt",
-        *list_steps([NO_BACKUP_ALERT, WRAPPER], "licraft setup --yes"),
+        *list_steps([NO_BACKUP_ALERT, WRAPPER, CLOSED_DIRECTORY], "licraft setup --yes"),
         "cmp /etc/licraft/alpha.crt /var/lib/licraft-pool/alpha.crt && grep alpha.crt printed",
+        f"(cd {POOL}; openssl req -x509 -key alpha-https.key -subj /CN=office -days 30 -CA ca.crt "
+        "-CAkey ca.key -addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=CA:FALSE "
+        "-out alpha-https.crt)",
+        *list_steps(BEFORE_RENEWAL, "licraft setup --daily"),
+        f"openssl x509 -in {POOL}/alpha-https.crt -noout -checkend {100 * 86_400}",
+        f"cmp /etc/licraft/alpha-https.crt {POOL}/alpha-https.crt",
     ]
     script = "\n".join(f"{{ {step}\n}}" for step in steps)
     (tmp_path / "steps.sh").write_text(script)

@@ -284,3 +284,16 @@ def test_a_deployment_to_windows_is_refused_in_one_sentence(monkeypatch, error):
     )
     with pytest.raises(root_shell.DeployError, match="cannot deploy to Windows"):
         shell.run(":")
+
+
+@pytest.mark.parametrize(
+    ("element", "triggers"),
+    [
+        ("", None),
+        ("<Triggers />", ""),
+        ("<Triggers>\n<BootTrigger />\n</Triggers>", "\n<BootTrigger />\n"),
+    ],
+)
+def test_a_tasks_triggers_are_separated_from_its_settings(element, triggers):
+    task = f"<Task>{element}<Settings /></Task>"
+    assert windows_layout.split_task_triggers(task) == (triggers, "<Task><Settings /></Task>")
