@@ -94,6 +94,7 @@ from licraft.server.seats.ledger_file import LedgerFile
 from licraft.server.seats.ledger_sync import LedgerSync
 from licraft.server.seats.lender import Lender
 from licraft.server.seats.peer_checkouts import PeerCheckouts
+from licraft.server.seats.revocations import Revoker
 from licraft.server.seats.sharer_rosters import SharerRosters
 from licraft.server.seats.tombstones import Tombstones
 from licraft.server.seats.usage_ceilings import UsageCeilings
@@ -161,12 +162,14 @@ class SeatComponents:
         grants.release_owed_seats = self.lender.release_owed_seats
         self.borrower = Borrower(context, grants)
         self.idle_seats = IdleSeatReturner(context, grants, self.lender)
-        self.ledger_sync = LedgerSync(context, grants)
-        self.peer_checkouts = PeerCheckouts(context, events, self.ledger_sync)
         self.rosters = SharerRosters(grants, self.ledger_file, clock)
+        self.revoker = Revoker(context, grants, self.rosters, self.ledger_file, events)
+        self.ledger_sync = LedgerSync(context, grants, self.revoker)
+        self.peer_checkouts = PeerCheckouts(context, events, self.ledger_sync)
         self.mover = CheckoutMover(
             name, grants, lease, context.proposer, clock, self.peer_checkouts, self.rosters
         )
+        self.mover.undo_adoption = self.revoker.undo_adoption
 
 
 class ClientComponents:
@@ -232,6 +235,7 @@ class ClientComponents:
             context,
             grants,
             seats.rosters,
+            seats.revoker,
             policy_evaluator,
             license_manager,
             code_selector,
@@ -342,7 +346,7 @@ class ClientComponents:
             failures,
         )
         self.terminator = terminator = CheckoutTerminator(
-            context, grants, policy_evaluator, seat_modes, self._checkin_processor, activity.events
+            context, grants, policy_evaluator, seat_modes, activity.events
         )
         self.excess_terminator = ExcessTerminator(context, grants, seat_modes, leased_seats)
         self.heartbeat_checkin = heartbeat_checkin = HeartbeatCheckinHandler(
@@ -604,6 +608,7 @@ class AdminComponents:
         self.change_handlers = change_handlers = AdminChangeHandlers(
             context,
             grants,
+            seats.revoker,
             ledger_sync,
             license_manager,
             responses,

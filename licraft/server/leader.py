@@ -26,6 +26,7 @@ from licraft.core.log.commands import (
     EndBooking,
     EndBorrow,
     EndOfflineCheckout,
+    FenceCheckout,
     ForgetMoves,
     ForgetTtl,
     MembershipCommand,
@@ -120,7 +121,7 @@ class LeaderDuties:
                     self._down[server] = (applied.index, now)
                 case SetLeaderPriority():
                     self._fit_to_lead_since.clear()
-                case CheckoutMoved(has_moved=True):
+                case CheckoutMoved(has_moved=True) | FenceCheckout():
                     self._moved.append((applied.index, now))
                 case _:
                     pass

@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from licraft.core.client_identity import ClientIdentity
 from licraft.core.command_outcomes import CommandOutcome
 from licraft.core.log.commands import (
+    FenceCheckout,
     FormPool,
     OfferSeats,
     PreferLeader,
@@ -221,6 +222,7 @@ Event = (
     | BorrowEnded
     | RequestHandover
     | CheckoutMoved
+    | FenceCheckout
     | LicenseChanged
     | PolicyChanged
     | PoolHeldChanged

@@ -103,7 +103,8 @@ class ServerState:
     moved_checkouts: dict[str, tuple[str, int]] = field(default_factory=dict)
     """The checkouts that moved to another server, with the destination and log index of each.
 
-    An entry is retained for as long as a client may use a token from before the move.
+    An entry is retained for as long as a client may use a token from before the move. Revoked
+    checkouts are retained for as long, under keys that are not IDs (see `FenceCheckout`).
     """
     moved_index: int = 0
     """The log index at which a checkout last moved to this server or was handed over from it."""

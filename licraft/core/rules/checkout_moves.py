@@ -7,8 +7,15 @@ checkout was still valid when the client learned of the failure.
 
 from __future__ import annotations
 
-from licraft.core.command_outcomes import DONE, NO_EFFECT, CommandEffect, CommandOutcome
-from licraft.core.log.commands import Adopt, ForgetMoves, HandOver, RequestHandover
+from licraft.core.command_outcomes import (
+    DONE,
+    NO_EFFECT,
+    CommandEffect,
+    CommandOutcome,
+    DenialCode,
+    refused_outcome,
+)
+from licraft.core.log.commands import Adopt, FenceCheckout, ForgetMoves, HandOver, RequestHandover
 from licraft.core.log.events import AllocationsChanged, CheckoutMoved, Event
 from licraft.core.pool.state import PoolState, ServerState, ServerStatus
 from licraft.core.prices import requested_feature
@@ -22,6 +29,8 @@ MAX_MOVE_HISTORY = 100_000
 """The maximum number of moved checkouts that the state remembers for each server."""
 RECEIVED_SINCE = 6
 """The state version from which `ServerState.received` counts every move."""
+_FENCE_PREFIX = "revoked "
+"""Marks a fence in `ServerState.moved_checkouts`. No checkout ID contains a space."""
 _DEDUCTS_SEATS_SINCE = 2
 """The state version from which adopted seats are deducted from a down server's last report."""
 _DEDUCTS_PRODUCTS_SINCE = 5
@@ -93,6 +102,32 @@ def adopt_checkout(state: PoolState, command: Adopt, events: list[Event]) -> Com
     if server is None or not server.is_active or server.removing:
         return NO_EFFECT
     return _move_checkout(state, command, issuer, server, events)
+
+
+@rule_for(FenceCheckout)
+def fence_checkout(state: PoolState, command: FenceCheckout, events: list[Event]) -> CommandOutcome:
+    """Record a revocation for as long as a move, or discard the record.
+
+    `core.apply` drops this command once its server is marked as down. A peer that may adopt the
+    checkout has therefore applied it.
+    """
+    server = state.servers.get(command.server)
+    if server is None:
+        return NO_EFFECT
+    if not command.lifts and len(server.moved_checkouts) >= MAX_MOVE_HISTORY // 2:
+        return refused_outcome(DenialCode.OVERLOADED)  # The rest is kept for moves.
+    key = _FENCE_PREFIX + command.id
+    server.moved_checkouts.pop(key, None)  # The records stay in log order.
+    if not command.lifts:
+        server.moved_checkouts[key] = ("", state.index)
+        events.append(command)
+    return DONE
+
+
+def is_fenced(state: PoolState, id: str, server: str) -> bool:
+    """Return whether `server` has revoked a checkout whose token may still be valid."""
+    member = state.servers.get(server)
+    return member is not None and _FENCE_PREFIX + id in member.moved_checkouts
 
 
 @rule_for(ForgetMoves)

@@ -24,6 +24,7 @@ from msgspec import structs
 from licraft.core.command_outcomes import CommandEffect, DenialCode
 from licraft.core.log.events import CheckoutMoved
 from licraft.core.pool.state import ServerState, ServerStatus
+from licraft.core.rules.checkout_moves import is_fenced
 from licraft.core.seats.borrow_types import BorrowReason
 from licraft.core.seats.ledger import LedgerCheckout
 from licraft.core.seats.pool_held_seats import job_of_checkout
@@ -167,11 +168,23 @@ class FailoverHandler:
             if self._job_steps.may_reacquire(fields):
                 return self._reacquire_job_step_seats(fields)
             return HeartbeatResult(fields.id, "lost", code=DenialCode.REMOVED)
-        if self._lease.recovery_remaining_s() and self._locate_checkout(fields) == self._server:
-            return self._restore_from_token(fields, token, confirm)
+        return self._take_over_without_owner(fields, heartbeat, confirm)
+
+    def _take_over_without_owner(
+        self, fields: TokenFields, heartbeat: CheckoutHeartbeat, confirm: Mapping[str, int]
+    ) -> HeartbeatResult | Awaitable[HeartbeatResult]:
+        """Restore, adopt or replace a checkout that no running server has in its ledger."""
+        owner = self._owning_peer(fields)
+        at = self._locate_checkout(fields)
+        is_ledger_lost = at == self._server and self._lease.recovery_remaining_s() > 0
+        # Tombstones can miss a revocation just before a failure, but the log has it (`Revoker`).
+        if (is_ledger_lost or owner is not None) and is_fenced(self._grants.state, fields.id, at):
+            self._grants.tombstones.mark_permanently_ended(fields.id, fields.client)
+            return HeartbeatResult(fields.id, "lost", code=DenialCode.REMOVED)
+        if is_ledger_lost:
+            return self._restore_from_token(fields, heartbeat.token, confirm)
         if owner is not None and _can_adopt_from(owner) and self._is_paid_for(fields, owner.name):
-            # A client does not confirm a checkout that it has checked in. A revocation is known
-            # here only from the owner's report, so one just before the failure can be missed.
+            # A checkin is not in the log, but its client does not confirm the checkout.
             if confirm.get(fields.id) != owner.down_index:
                 return HeartbeatResult(fields.id, "confirm", down_index=owner.down_index)
             return self._adopt_checkout(fields, owner.name, owner.down_index)

@@ -42,6 +42,7 @@ log = logging.getLogger(__name__)
 
 _RETRY_S = 1.0
 _FORWARD_TIMEOUT_S = 0.3
+_REVOCATION_TIMEOUT_S = 0.3
 
 HeartbeatsResult = tuple[int, HeartbeatAnswer | Problem]
 CheckinResult = tuple[int, CheckinAnswer | Problem]
@@ -125,6 +126,8 @@ class HeartbeatCheckinHandler:
             response.add_done_callback(lambda _: [each.cancel() for each in waiting.values()])
             return response
         self._limit_renewals(entries)
+        if self._seat_modes.revoker.pending and any(e.result.status == "lost" for e in entries):
+            return asyncio.ensure_future(self._respond_when_freed(request, entries, is_forwarded))
         return self._respond(request, entries, is_forwarded)
 
     def _renew(
@@ -175,6 +178,15 @@ class HeartbeatCheckinHandler:
         self._limit_renewals(entries)
         if request.nonce:
             await self._proof_issuer.count_reacquired_seats(entries, request.nonce)
+        return await self._respond_when_freed(request, entries, is_forwarded)
+
+    async def _respond_when_freed(
+        self, request: HeartbeatRequest, entries: list[HeartbeatEntry], is_forwarded: bool
+    ) -> HeartbeatsResult:
+        """Respond once the revoked seats are free, so that the next request can get them."""
+        if self._seat_modes.revoker.pending:
+            lost = (each.result.id for each in entries if each.result.status == "lost")
+            await self._seat_modes.revoker.wait(lost, _REVOCATION_TIMEOUT_S)
         return self._respond(request, entries, is_forwarded)
 
     def _limit_renewals(self, entries: list[HeartbeatEntry]) -> None:

@@ -84,6 +84,10 @@ class CheckoutMover:
         self._buffered_moves: list[CheckoutMoved] = []
         self._buffered_index = 0
         self._has_missed_moves = False
+        # Adoptions of checkouts that this server no longer had, and the function that undoes one
+        # when this server is up again (see `Revoker`).
+        self._adopted_after_end: list[CheckoutMoved] = []
+        self.undo_adoption: Callable[[CheckoutMoved], None] = unset_hook
         # Returns whether a checkout could be given a quota claim now (see `QuotaClaimer`).
         self.may_move: Callable[[], bool] = unset_hook
         # Called before an adoption is proposed. It may return a function to call after the outcome
@@ -260,9 +264,15 @@ class CheckoutMover:
             if claim is not None and not claim.result.done():
                 claim.result.set_result(event)
         elif event.issuer == self._server and event.has_moved:
-            grants.complete_handover(event.id)
+            self._give_up_checkout(event)
             if not event.adopted:
                 grants.advance_checkout_move_index(index)
+
+    def _give_up_checkout(self, event: CheckoutMoved) -> None:
+        ledger = self._grants.ledger
+        if event.adopted and ledger.get(event.id) is None and event.id not in ledger.departing:
+            self._adopted_after_end.append(event)
+        self._grants.complete_handover(event.id)
 
     def _receive_checkout(self, event: CheckoutMoved, details: TokenDetails | None) -> None:
         self._grants.receive_checkout(
@@ -347,10 +357,14 @@ class CheckoutMover:
             if event.server == self._server:
                 self._receive_checkout(event, None)
             else:
-                self._grants.complete_handover(event.id)
+                self._give_up_checkout(event)
         for id in adopted:
             self._grants.complete_handover(id)
         self.restore_job_steps()
+        for event in self._adopted_after_end:
+            if event.id in adopted:  # The log may also have replayed earlier outages.
+                self.undo_adoption(event)
+        self._adopted_after_end.clear()
         self._buffered_moves.clear()
         self._postponed_requests.clear()
         self._has_missed_moves = False

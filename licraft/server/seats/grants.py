@@ -520,9 +520,9 @@ class GrantManager:
             self._ledger_file.append_grant(self.ledger.departing[id])
 
     def revoke(self, id: str) -> bool:
-        """End a checkout permanently; its holder finds out at the next heartbeat.
+        """End a checkout permanently, and free its seats at once. Return False if it is unknown.
 
-        Return False if it is unknown.
+        If a client may still have a valid token for it, use `Revoker.revoke` instead.
         """
         known = self.ledger.get(id)
         self.tombstones.mark_permanently_ended(id, known.client if known is not None else None)

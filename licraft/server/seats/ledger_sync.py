@@ -48,6 +48,7 @@ from licraft.server.seats.ledger_messages import (
     RevokePeerRequest,
     RevokePeerResponse,
 )
+from licraft.server.seats.revocations import Revoker
 from licraft.util.hooks import unset_hook
 
 log = logging.getLogger(__name__)
@@ -94,7 +95,8 @@ class LedgerSync:
     While this server is the leader, it also stores the reports of its peers.
     """
 
-    def __init__(self, context: ServerContext, grants: GrantManager) -> None:
+    def __init__(self, context: ServerContext, grants: GrantManager, revoker: Revoker) -> None:
+        self._revoker = revoker
         self._context = context
         self._grants = grants
         self._peer_ledgers: dict[str, _ReportedLedger] = {}
@@ -268,8 +270,13 @@ class LedgerSync:
         query = CheckoutQuery(server, request.feature, request.user, limit=request.limit)
         return await self._query_locally(query)
 
-    def _handle_revoke_request(self, sender: str, request: RevokePeerRequest) -> RevokePeerResponse:
-        return RevokePeerResponse([id for id in request.ids if self._grants.revoke(id)])
+    async def _handle_revoke_request(
+        self, sender: str, request: RevokePeerRequest
+    ) -> RevokePeerResponse:
+        revoked = [id for id in request.ids if self._revoker.revoke(id)]
+        # The sender gives up earlier, and then reports that the outcome is unknown.
+        await self._revoker.wait(revoked, 2 * _RPC_TIMEOUT_S)
+        return RevokePeerResponse(revoked)
 
     def _add_tombstones(self, sender: str, request: EndedCheckoutsReport) -> RevokePeerResponse:
         self._grants.tombstones.mark_batch_permanently_ended(request.ids)

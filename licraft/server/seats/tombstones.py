@@ -218,8 +218,7 @@ class Tombstones:
 
         If `client` is given, this applies only to that client.
         """
-        client_key = f" {public_client_id(client.id) or _ANONYMOUS}" if client else ""
-        self._add_tombstone(id + client_key, -self._clock.wall())
+        self._add_tombstone(client_tombstone_key(id, client), -self._clock.wall())
 
     def mark_request_ended(self, id: str, client: ClientIdentity) -> None:
         """Record the end of a request whose checkout has another ID, or outlives the request."""
@@ -430,6 +429,11 @@ class Tombstones:
                         self._generation_started_s = line.since_s
             file.truncate(whole)
         return whole > 0
+
+
+def client_tombstone_key(id: str, client: ClientIdentity | None) -> str:
+    """Return the key of a checkout's tombstone for one client, or for all if `client` is None."""
+    return f"{id} {public_client_id(client.id) or _ANONYMOUS}" if client else id
 
 
 def _tombstone_precedence(at_s: float) -> tuple[float, bool]:

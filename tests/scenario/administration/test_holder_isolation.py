@@ -26,10 +26,11 @@ async def request_seat(pool: InProcessPool, id: str, feature: str = "cad", **wis
     return seat
 
 
-def beat(pool: InProcessPool, seats: list[Authorization], idle: list[float]):
+async def beat(pool: InProcessPool, seats: list[Authorization], idle: list[float]):
     """Send one heartbeat for all `seats`, and return the status and code for each."""
     request = HeartbeatRequest([seat.token for seat in seats], idle=idle)
-    _, answer = pool.server(pool.leader).heartbeat(request)
+    response = pool.server(pool.leader).heartbeat(request)
+    _, answer = response if isinstance(response, tuple) else await response
     return [(result.status, result.code) for result in answer.results]
 
 
@@ -58,7 +59,7 @@ async def test_idle_times_stay_matched_to_their_tokens_when_one_license_has_expi
         clock = pool.clocks["alpha"]
         clock.set_wall(clock.wall() + DAY_S)
         await pool.advance(5.0)
-        assert beat(pool, seats, [0.0, 7200.0, 0.0]) == [
+        assert await beat(pool, seats, [0.0, 7200.0, 0.0]) == [
             ("renewed", None),
             ("lost", "not_licensed"),
             ("renewed", None),
@@ -73,9 +74,9 @@ async def test_shared_seat_stays_with_the_active_client_when_another_is_idle(idl
         seats = [await request_seat(pool, id) for id in ("one", "two")]
         assert [seat.idle_after for seat in seats] == [600.0, 600.0]
         busy = seats.pop(1 - idle)
-        assert beat(pool, seats, [700.0]) == [("lost", "idle")]
-        assert beat(pool, [busy], [0.0]) == [("renewed", None)]
-        assert beat(pool, [busy], [700.0]) == [("lost", "idle")]
+        assert await beat(pool, seats, [700.0]) == [("lost", "idle")]
+        assert await beat(pool, [busy], [0.0]) == [("renewed", None)]
+        assert await beat(pool, [busy], [700.0]) == [("lost", "idle")]
         assert not pool.server(pool.leader).grants.ledger.in_use["cad"]
 
 
@@ -86,7 +87,7 @@ async def test_client_that_swaps_a_shared_seat_leaves_it_to_the_other_sharers():
         assert first.id == second.id
         other = await request_seat(pool, "one", instead_of=first.token)
         assert other.id == first.id
-        assert beat(pool, [second, other], []) == [("renewed", None)] * 2
+        assert await beat(pool, [second, other], []) == [("renewed", None)] * 2
 
 
 async def test_checkin_of_a_shared_seat_at_another_server_ends_only_that_clients_use():
@@ -96,7 +97,7 @@ async def test_checkin_of_a_shared_seat_at_another_server_ends_only_that_clients
         elsewhere = next(name for name in pool.names if name != pool.leader)
         for seat in seats[:2]:
             assert await pool.checkin(elsewhere, seat.token) == [seat.id]
-            assert beat(pool, seats[2:], []) == [("renewed", None)]
+            assert await beat(pool, seats[2:], []) == [("renewed", None)]
         assert await pool.checkin(elsewhere, seats[2].token) == [seats[2].id]
         assert not pool.server(pool.leader).grants.ledger.in_use["cad"]
 
@@ -141,7 +142,7 @@ async def test_clients_of_one_user_share_a_seat_under_any_spelling_of_the_names(
             assert pool.server("alpha").grants.token_issuer.verify(seat.token).client[1:3] == (
                 names[0] if version < 5 else own
             )
-            assert beat(pool, [seat], []) == [("renewed", None)]
+            assert await beat(pool, [seat], []) == [("renewed", None)]
 
 
 async def test_lingering_seat_is_reused_under_any_spelling_of_the_names():

@@ -14,6 +14,7 @@ from support.virtual.scenario_helpers import (
     has_recovered,
     heartbeat_and_confirm,
     must_checkout,
+    report_idle_times,
     send_one_heartbeat,
 )
 
@@ -23,7 +24,6 @@ from licraft.schema.checkouts import (
     CheckoutRequest,
     CheckoutsRequest,
     ClientInfo,
-    HeartbeatRequest,
 )
 from licraft.schema.policies import PolicyRequest
 from licraft.server.seats.tombstones import EndState
@@ -407,8 +407,8 @@ async def test_seat_revoked_for_idleness_cannot_be_reacquired():
         await pool.install({"cad": 18})
         await install(pool, text)
         _, seat = await pool.checkout("gamma", CheckoutRequest("cad", client=ANN))
-        _, answer = pool.server("gamma").heartbeat(HeartbeatRequest([seat.token], idle=[600.0]))
-        assert answer.results[0].code == "idle"
+        (result,) = await report_idle_times(pool, "gamma", [seat.token], [600.0])
+        assert result.code == "idle"
         await assert_token_is_dead(pool, seat.token)
 
 

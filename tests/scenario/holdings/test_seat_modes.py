@@ -2,9 +2,10 @@
 
 import pytest
 from msgspec import UNSET
+from support.virtual.scenario_helpers import report_idle_times
 
 from licraft.schema.bookings import BookingRequest
-from licraft.schema.checkouts import Authorization, CheckoutRequest, ClientInfo, HeartbeatRequest
+from licraft.schema.checkouts import Authorization, CheckoutRequest, ClientInfo
 from licraft.schema.policies import PolicyRequest
 from licraft.testing import InProcessPool
 
@@ -192,8 +193,7 @@ async def test_a_lingering_seat_does_not_outlive_a_drained_server(pool):
 
 
 async def heartbeat(pool, server, token, idle_s):
-    _, answer = pool.server(server).heartbeat(HeartbeatRequest([token], idle=[idle_s]))
-    return answer.results[0]
+    return (await report_idle_times(pool, server, [token], [idle_s]))[0]
 
 
 async def test_seat_is_revoked_when_its_client_is_idle_for_too_long(pool):

@@ -1,11 +1,16 @@
 """Shorthands for client requests in scenario tests. They all use the feature `cad`."""
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 
 from licraft.core.codec import decode_entry
 from licraft.core.log.commands import Command
-from licraft.schema.checkouts import Authorization, CheckoutRequest, HeartbeatResult
+from licraft.schema.checkouts import (
+    Authorization,
+    CheckoutRequest,
+    HeartbeatRequest,
+    HeartbeatResult,
+)
 from licraft.schema.problems import Problem
 from licraft.testing import COMMITTED, Fate, InProcessPool
 
@@ -35,6 +40,16 @@ async def send_one_heartbeat(pool: InProcessPool, server: str, token: str) -> He
     assert not isinstance(answer, Problem), answer
     (result,) = answer
     return result
+
+
+async def report_idle_times(
+    pool: InProcessPool, server: str, tokens: Sequence[str], idle_s: Sequence[float]
+) -> list[HeartbeatResult]:
+    """Send a heartbeat that says for how long each checkout has been idle."""
+    response = pool.server(server).heartbeat(HeartbeatRequest(list(tokens), idle=list(idle_s)))
+    _, answer = response if isinstance(response, tuple) else await response
+    assert not isinstance(answer, Problem), answer
+    return answer.results
 
 
 async def heartbeat_and_confirm(pool: InProcessPool, server: str, token: str) -> HeartbeatResult:

@@ -44,7 +44,8 @@ class Bench:
             "responses": answers,
             "seat_modes": SimpleNamespace(
                 sharing=SimpleNamespace(sharers={}, rosters=SimpleNamespace(by_token={})),
-                idle_timeouts=SimpleNamespace(reports={}),
+                idle_timeouts=SimpleNamespace(reports={}, is_announcing=False),
+                revoker=SimpleNamespace(pending={}),
             ),
             "terminator": SimpleNamespace(is_needed=False),
             "failover": SimpleNamespace(heartbeat=self._heartbeat),

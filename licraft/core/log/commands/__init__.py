@@ -50,6 +50,7 @@ from licraft.core.log.commands.bookings import (
 )
 from licraft.core.log.commands.failover import (
     Adopt,
+    FenceCheckout,
     ForgetMoves,
     HandOver,
     Reclaim,
@@ -149,6 +150,7 @@ __all__ = [
     "EndSiteLease",
     "ExtendOfflineCheckout",
     "FailLdapSync",
+    "FenceCheckout",
     "FinishLeaving",
     "ForgetMoves",
     "ForgetTtl",

@@ -137,6 +137,21 @@ class Adopt(Command):
 
 
 @dataclass(frozen=True, slots=True)
+class FenceCheckout(Command):
+    """Record that `server` is revoking a checkout, which must not be adopted or restored.
+
+    `lifts` discards the record instead, because the server has a new checkout with the same ID.
+    """
+
+    SINCE: ClassVar[int] = 8
+    BY: ClassVar[str] = "server"
+
+    id: str
+    server: str
+    lifts: bool = False
+
+
+@dataclass(frozen=True, slots=True)
 class ForgetMoves(Command):
     """Discard the records of checkouts that moved between servers up to log index `index`.
 

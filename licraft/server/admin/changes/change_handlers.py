@@ -96,6 +96,7 @@ from licraft.server.license.preview import PlannedLicense
 from licraft.server.seats.grants import GrantManager
 from licraft.server.seats.ledger_messages import ReportedCheckout
 from licraft.server.seats.ledger_sync import LedgerSync
+from licraft.server.seats.revocations import Revoker
 from licraft.server.sites.license_notes import announce_license_change
 from licraft.util.clock import format_timestamp
 from licraft.util.plurals import format_count
@@ -124,6 +125,7 @@ class AdminChangeHandlers:
         self,
         context: ServerContext,
         grants: GrantManager,
+        revoker: Revoker,
         ledger_sync: LedgerSync,
         license_manager: LicenseManager,
         responses: ResponseBuilder,
@@ -133,6 +135,7 @@ class AdminChangeHandlers:
     ) -> None:
         self._context = context
         self._grants = grants
+        self._revoker = revoker
         self._ledger_sync = ledger_sync
         self._license_manager = license_manager
         self._responses = responses
@@ -545,7 +548,7 @@ class AdminChangeHandlers:
             return refusal
         # While a checkout moves between servers, there is a moment when no server has it.
         deadline_s = asyncio.get_running_loop().time() + _MOVE_S
-        while not self._grants.revoke(id):
+        while not self._revoker.revoke(id):
             found, silent = await self._ledger_sync.revoke_on_any_peer(
                 self._context.state.servers, id
             )
@@ -554,7 +557,10 @@ class AdminChangeHandlers:
             if silent or asyncio.get_running_loop().time() > deadline_s:
                 return _checkout_not_found_error(id, silent)
             await asyncio.sleep(_PAUSE_S)
-        return None
+        if await self._revoker.wait([id], _COMMIT_S):
+            return None
+        detail = f"the revocation of {id} was not committed within {_COMMIT_S:g} s: check again"
+        return self._responses.failover_error(DenialCode.OUTCOME_UNKNOWN, detail)
 
     async def describe_checkout(self, id: str) -> str:
         """Describe a checkout as the audit log does, or return "" if no server reports it."""

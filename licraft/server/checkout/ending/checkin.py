@@ -83,15 +83,6 @@ class CheckinProcessor:
                 return
         self._grants.checkin(checkout.id)
 
-    def revoke(self, checkout: LedgerCheckout, token: str) -> bool:
-        """Revoke a checkout from the client that holds `token`.
-
-        Return False if other clients still share the checkout.
-        """
-        if self._seat_modes.sharing.remove_client(checkout, token):
-            return False
-        return self._grants.revoke(checkout.id)
-
     def check_in_locally(self, token: str, fields: TokenFields) -> str:
         """Check in a checkout on this server, even if the client's token is outdated.
 

@@ -13,7 +13,6 @@ from licraft.core.command_outcomes import DenialCode
 from licraft.schema.checkouts import HeartbeatResult
 from licraft.server.checkout.eligibility.named_users import is_removed
 from licraft.server.checkout.eligibility.policy_evaluator import PolicyEvaluator
-from licraft.server.checkout.ending.checkin import CheckinProcessor
 from licraft.server.checkout.ending.pending_user_releases import PendingReleases
 from licraft.server.checkout.modes import time_limits
 from licraft.server.checkout.modes.seat_modes import SeatModes
@@ -36,15 +35,12 @@ class CheckoutTerminator:
         grants: GrantManager,
         policy_evaluator: PolicyEvaluator,
         seat_modes: SeatModes,
-        checkin_processor: CheckinProcessor,
         events: EventStream,
     ) -> None:
         self._context = context
         self._grants = grants
         self._policy_evaluator = policy_evaluator
         self._seat_modes = seat_modes
-        self._checkin_processor = checkin_processor
-        self._events = events
         self.releases = PendingReleases(context, grants, seat_modes.sharing, events)
         self.is_needed = False
         self._may_be_released = False
@@ -101,8 +97,8 @@ class CheckoutTerminator:
             return
         else:
             code = DenialCode.TIME_LIMIT
-        if self._checkin_processor.revoke(checkout, token):
-            self._events.set_end_reason(checkout.id, code)
+        if not self._seat_modes.sharing.remove_client(checkout, token):
+            self._seat_modes.revoker.revoke(checkout.id, code)
         # If this heartbeat converted the checkout, the client still knows it by the old id.
         entry.result = HeartbeatResult(entry.fields.id, "lost", code=code)
 

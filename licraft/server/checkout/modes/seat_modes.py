@@ -26,6 +26,7 @@ from licraft.server.license.manager import LicenseManager
 from licraft.server.seats.checkout_ownership import find_client_checkout
 from licraft.server.seats.grants import GrantManager
 from licraft.server.seats.reusable_seat_offers import OfferDirectory
+from licraft.server.seats.revocations import Revoker
 from licraft.server.seats.sharer_rosters import SharerRosters
 
 _SCAN_BATCH_SIZE = 500
@@ -52,6 +53,7 @@ class SeatModes:
         context: ServerContext,
         grants: GrantManager,
         rosters: SharerRosters,
+        revoker: Revoker,
         policy_evaluator: PolicyEvaluator,
         license_manager: LicenseManager,
         code_selector: CodeSelector,
@@ -63,6 +65,7 @@ class SeatModes:
         self._license_manager = license_manager
         self._server = server
         self._grants = grants
+        self.revoker = revoker
         self.offers = offers = OfferDirectory(
             server, context.replicated, grants.wait_queue.reevaluate_seat_groups
         )
@@ -88,7 +91,7 @@ class SeatModes:
             grants, self.lingering, self.sharing, code_selector, quota_claimer
         )
         self.idle_timeouts = idle_timeout.IdleTimeoutEnforcer(
-            grants, policy_evaluator, license_manager, self.sharing, clock
+            grants, revoker, policy_evaluator, license_manager, self.sharing, clock
         )
         self._terms = license_manager.terms
         self._policy = policy_evaluator.current

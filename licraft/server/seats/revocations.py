@@ -1,0 +1,171 @@
+"""Revoking checkouts whose clients may still have a valid token.
+
+If this server fails, such a client confirms its checkout in good faith, and a peer would adopt it
+with seats that are in use again. A revocation therefore has two steps, like a handover. The
+checkout is first *fenced* in the Raft log, and keeps its seats and quota claim until then.
+
+A checkin is not fenced, because that would slow it down, and its client never confirms. If the
+token is used again anyway, this server undoes the adoption when it comes back up.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterable
+from operator import attrgetter
+
+from licraft.core.command_outcomes import CommandEffect
+from licraft.core.log.commands import FenceCheckout, RequestHandover
+from licraft.core.log.events import CheckoutMoved
+from licraft.core.rules.checkout_moves import is_fenced
+from licraft.core.seats.ledger import LedgerCheckout
+from licraft.errors import ProposalError
+from licraft.schema.events import LINGERING, EventKind
+from licraft.server.context import ServerContext
+from licraft.server.events.stream import EventStream, StoredEvent
+from licraft.server.seats.grants import GrantManager
+from licraft.server.seats.ledger_file import LedgerFile
+from licraft.server.seats.ledger_messages import TOMBSTONES_RPC, EndedCheckoutsReport
+from licraft.server.seats.sharer_rosters import SharerRosters
+from licraft.server.seats.tombstones import client_tombstone_key
+
+_RPC_TIMEOUT_S = 0.25
+_RETRY_S = 0.25
+
+
+class Revoker:
+    """Ends this server's checkouts so that no failure of this server can bring them back."""
+
+    def __init__(
+        self,
+        context: ServerContext,
+        grants: GrantManager,
+        rosters: SharerRosters,
+        ledger_file: LedgerFile,
+        events: EventStream,
+    ) -> None:
+        self._context = context
+        self._grants = grants
+        self._rosters = rosters
+        self._ledger_file = ledger_file
+        self._events = events
+        self.pending: dict[str, asyncio.Task[None]] = {}
+        """The revocations that have not freed their seats yet, by checkout ID."""
+        events.listeners.append(self._lift_fence_of_reused_id)
+
+    def revoke(self, id: str, reason: str = "") -> bool:
+        """Stop renewing a checkout, and start to end it. Return False if it is unknown."""
+        if id in self.pending:
+            return True
+        grants = self._grants
+        # A lingering seat has no client, and a job step returns its seats through the log anyway.
+        needs_fence = not (id.startswith(LINGERING) or grants.state.find_lending_entry(id))
+        if needs_fence and (checkout := grants.ledger.begin_handover(id)) is not None:
+            self.pending[id] = self._context.tasks.start(self._fence_and_end(checkout, reason))
+            return True
+        return self._end(id, reason)
+
+    async def wait(self, ids: Iterable[str], within_s: float) -> bool:
+        """Wait until the revocations of these checkouts have finished. Return False on timeout."""
+        tasks = [self.pending[id] for id in ids if id in self.pending]
+        return not tasks or not (await asyncio.wait(tasks, timeout=within_s))[1]
+
+    def _end(self, id: str, reason: str) -> bool:
+        is_known = self._grants.revoke(id)
+        if is_known:
+            self._events.set_end_reason(id, reason)
+        return is_known
+
+    async def _fence_and_end(self, checkout: LedgerCheckout, reason: str) -> None:
+        id = checkout.id
+        ledger = self._grants.ledger
+        try:
+            while ledger.departing.get(id) is checkout:
+                if await self._fence(checkout):
+                    break
+                await asyncio.sleep(_RETRY_S)
+        finally:
+            del self.pending[id]
+        if ledger.departing.get(id) is checkout:  # Otherwise, it was adopted or reclaimed.
+            self._grants.abort_handover(id)
+            if ledger.get(id) is checkout:
+                self._end(id, reason)
+                self._ledger_file.flush()  # The seats may be about to move to a peer.
+
+    async def _fence(self, checkout: LedgerCheckout) -> bool:
+        """Keep the pool from restoring a checkout. Return False if this must be tried again."""
+        context = self._context
+        if context.state.version >= FenceCheckout.SINCE:
+            try:
+                outcome = await context.proposer.submit(FenceCheckout(checkout.id, context.name))
+            except ProposalError:
+                return False
+            if outcome.effect is not CommandEffect.REFUSED:
+                return outcome.effect is CommandEffect.DONE
+        # The log cannot record it, so the peers that respond get a tombstone instead.
+        roster = self._rosters.by_id.get(checkout.id)
+        client = None if roster and roster.sharers else checkout.client
+        report = EndedCheckoutsReport([client_tombstone_key(checkout.id, client)])
+        calls = [
+            context.peers.try_call(name, TOMBSTONES_RPC, report, _RPC_TIMEOUT_S)
+            for name in sorted(context.raft_status().connected)
+            if context.peers.supports(name, TOMBSTONES_RPC)
+        ]
+        await asyncio.gather(*calls)
+        return True
+
+    def _lift_fence_of_reused_id(self, stored_event: StoredEvent) -> None:
+        """Let a new checkout fail over although it has the ID of a revoked one."""
+        context = self._context
+        id = stored_event.event.checkout
+        if is_fenced(context.state, id, context.name) and self._grants.ledger.get(id) is not None:
+            context.proposer.submit(FenceCheckout(id, context.name, lifts=True))
+
+    # -- adoptions of ended checkouts ---------------------------------------------------------
+
+    def undo_adoption(self, move: CheckoutMoved) -> None:
+        """Remove any excess, because a peer has adopted a checkout that had ended here."""
+        if self._is_overdrawn(move.feature):
+            self._context.tasks.start(self._await_excess(move, self._context.now()))
+
+    def _is_overdrawn(self, feature: str) -> bool:
+        return self._grants.ledger.in_use.get(feature, 0) > self._grants.allocation(feature)
+
+    async def _await_excess(self, move: CheckoutMoved, since_s: float) -> None:
+        """Take the seats back once heartbeats show that other clients use them.
+
+        They may instead be in a replacement of the checkout that its client never received.
+        """
+        grants = self._grants
+        while self._is_overdrawn(move.feature):
+            holders = self._list_holders(move.feature)
+            renewed = sum(each.count for each in holders if each.heard_s > since_s)
+            if renewed > grants.allocation(move.feature):
+                await self._take_seats_back(move)
+            await asyncio.sleep(_RETRY_S)
+
+    def _list_holders(self, feature: str) -> list[LedgerCheckout]:
+        return [each for each in self._grants.ledger if each.feature == feature and each.count]
+
+    async def _take_seats_back(self, move: CheckoutMoved) -> None:
+        """Have the checkout handed back and revoke it, so that no other request gets its seats."""
+        context = self._context
+        grants = self._grants
+        request = RequestHandover(
+            move.id, move.feature, move.count, move.server, context.name, grants.incarnation
+        )
+        deadline_s = context.now() + context.state.lease_s
+        while self._is_overdrawn(move.feature) and context.now() < deadline_s:
+            returned = grants.ledger.get(move.id)
+            if returned is not None and returned.client.id == move.client.id:
+                self.revoke(move.id)
+            elif move.id not in self.pending:
+                context.proposer.try_commit_once(request)
+            await asyncio.sleep(_RETRY_S)
+        # The seats did not come back. The newest holders must ask for others at their heartbeats.
+        holders = sorted(self._list_holders(move.feature), key=attrgetter("granted_at_s"))
+        while holders and self._is_overdrawn(move.feature):
+            id = holders.pop().id
+            grants.tombstones.mark_lost(id)
+            grants.tombstones.flush()  # It must be written before the ledger drops the checkout.
+            grants.checkin(id, EventKind.EXPIRED)

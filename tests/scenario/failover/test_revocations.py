@@ -1,0 +1,273 @@
+"""A server fails right after it has ended a checkout whose client still has a valid token."""
+
+import asyncio
+
+import pytest
+from support.virtual import named_users
+from support.virtual.failover_helpers import (
+    TTL_S,
+    checkout_all_seats,
+    in_use,
+    make_failover_pool,
+    wait_until_marked_down,
+)
+from support.virtual.scenario_helpers import (
+    fate_of,
+    heartbeat_and_confirm,
+    must_checkout,
+    report_idle_times,
+)
+
+from licraft.api.access import AccessControl, SharedTokens
+from licraft.api.endpoint import Endpoint
+from licraft.api.http.request import Request
+from licraft.api.router import Router
+from licraft.api.routes import ROUTES
+from licraft.api.web_ui import WebUi
+from licraft.core import state_version
+from licraft.core.log.commands import FenceCheckout
+from licraft.schema.checkouts import CheckoutRequest, ClientInfo
+from licraft.schema.policies import PolicyRequest
+from licraft.schema.release_own_seats import ReleaseRequest
+from licraft.testing import late
+
+ANN = ClientInfo("c1", "ann", "ws1")
+BOB = ClientInfo("c2", "bob", "ws2")
+VERSION_OF_1_1 = 7
+
+
+async def take(pool, client, **more):
+    status, seat = await pool.checkout("gamma", CheckoutRequest("cad", 2, client=client, **more))
+    assert status == 201, seat
+    return seat
+
+
+async def fill(pool, **more):
+    """Use up all seats, and return the checkout of ann at gamma."""
+    tokens = await checkout_all_seats(pool)
+    await pool.checkin("gamma", tokens["gamma"])
+    seat = await take(pool, ANN, **more)
+    await pool.advance(1.0)
+    return seat
+
+
+async def delete(pool, id):
+    """Revoke a checkout through the HTTP route of gamma, and return the status."""
+    access = AccessControl(SharedTokens.from_pair("admin", "client"))
+    router = Router([Endpoint(route, pool.server("gamma"), access) for route in ROUTES], WebUi())
+    url = f"/v1/authorizations/{id}".encode()
+    request = Request("DELETE", url, {b"authorization": b"Bearer admin"}, keep_alive=True)
+    return (await router.route_request(request, "192.0.2.7").handle(b"")).status
+
+
+async def add_rule(pool, verb, more=""):
+    text = f"number: 1\nrules:\n- {verb}: cad\n  for: ann\n{more}"
+    await pool.server("gamma").admin.change_handlers.install_policy(PolicyRequest(text))
+    await pool.advance(0.5)
+
+
+async def lose_at_heartbeat(pool, seat, code, idle=()):
+    """Send the heartbeat that ends a checkout. Its client does not get the response."""
+    (result,) = await report_idle_times(pool, "gamma", [seat.token], idle)
+    assert result.code == code
+
+
+async def revoked(pool):
+    seat = await fill(pool)
+    assert await delete(pool, seat.id) == 204
+    return seat
+
+
+async def idle(pool):
+    seat = await fill(pool)
+    await add_rule(pool, "idle", "  time: 10m\n")
+    await lose_at_heartbeat(pool, seat, "idle", [601.0])
+    return seat
+
+
+async def time_limit(pool):
+    await pool.install({"cad": 6})
+    await add_rule(pool, "max_time", "  time: 1s\n")
+    seat = await fill(pool)
+    await pool.heartbeat("gamma", seat.token)  # This one gets the warning.
+    await pool.advance(1.5)
+    await lose_at_heartbeat(pool, seat, "time_limit")
+    return seat
+
+
+async def released(pool):
+    seat = await fill(pool)
+    await add_rule(pool, "self_release")
+    await pool.server("gamma").admin.self_release.release(ReleaseRequest(seat.id, "ann"))
+    await pool.advance(0.1)
+    await lose_at_heartbeat(pool, seat, "released")
+    return seat
+
+
+def cut_power(pool, *names):
+    """Crash servers. Their files of ended checkouts, which are never synced, are lost."""
+    for name in names:
+        pool.crash(name)
+        (pool.data_dir(name) / "former.log").unlink(missing_ok=True)
+
+
+async def assert_only_new_holder_is_renewed(pool, server, old, new):
+    assert (await heartbeat_and_confirm(pool, server, old.token)).status == "lost"
+    assert (await heartbeat_and_confirm(pool, server, new.token)).ttl
+
+
+@pytest.mark.parametrize("end", [revoked, idle, time_limit, released])
+@pytest.mark.parametrize("version", [VERSION_OF_1_1, state_version.LATEST_STATE_VERSION])
+async def test_no_peer_adopts_a_revoked_checkout(monkeypatch, version, end):
+    monkeypatch.setattr(state_version, "LATEST_STATE_VERSION", version)
+    async with make_failover_pool() as pool:
+        old = await end(pool)
+        new = await take(pool, BOB)
+        pool.crash("gamma")
+        await wait_until_marked_down(pool, "gamma")
+        await assert_only_new_holder_is_renewed(pool, "beta", old, new)
+
+
+async def test_no_peer_adopts_the_checkout_of_a_removed_named_user():
+    async with make_failover_pool() as pool:
+        await named_users.install(pool, named_users.sign(pool, count=6, named_users=6))
+        for user in ("ann", "bob"):
+            await named_users.assign(pool, user)
+        await pool.advance(0.5)
+        old = await take(pool, ANN)
+        await named_users.remove(pool, "ann")
+        await pool.advance(0.5)
+        await lose_at_heartbeat(pool, old, "removed")
+        new = await take(pool, BOB)
+        pool.crash("gamma")
+        await wait_until_marked_down(pool, "gamma")
+        await assert_only_new_holder_is_renewed(pool, "beta", old, new)
+        assert in_use(pool, "beta") == 2
+
+
+@pytest.mark.parametrize("end", [revoked, idle, released])
+@pytest.mark.parametrize("restarted", [("alpha", "beta"), ("alpha", "beta", "gamma")])
+async def test_a_revocation_survives_a_power_failure_of_all_servers(restarted, end):
+    async with make_failover_pool() as pool:
+        old = await end(pool)
+        new = await take(pool, BOB)
+        cut_power(pool, *pool.names)
+        servers = [pool.start(name, reboot=True) for name in restarted]
+        await pool.until(lambda: all(server.lease.is_valid() for server in servers))
+        if "gamma" not in restarted:
+            await wait_until_marked_down(pool, "gamma")
+        await assert_only_new_holder_is_renewed(pool, restarted[-1], old, new)
+
+
+@pytest.mark.parametrize("version", [VERSION_OF_1_1, state_version.LATEST_STATE_VERSION])
+@pytest.mark.parametrize("fault", ["crash", "pause"])
+async def test_a_failed_peer_does_not_hold_up_a_revocation(monkeypatch, fault, version):
+    monkeypatch.setattr(state_version, "LATEST_STATE_VERSION", version)
+    async with make_failover_pool() as pool:
+        old = await fill(pool)
+        getattr(pool, fault)("beta")
+        began_s = pool.now()
+        assert await delete(pool, old.id) == 204
+        await take(pool, BOB)
+        assert pool.now() - began_s < 0.5
+
+
+async def test_a_peer_that_was_down_during_the_revocation_does_not_adopt_the_checkout():
+    async with make_failover_pool() as pool:
+        old = await fill(pool)
+        pool.crash("beta")
+        assert await delete(pool, old.id) == 204
+        new = await take(pool, BOB)
+        pool.crash("gamma")
+        await pool.until(pool.start("beta").lease.is_valid)
+        await wait_until_marked_down(pool, "gamma")
+        await assert_only_new_holder_is_renewed(pool, "beta", old, new)
+
+
+async def test_seats_are_not_granted_again_until_the_revocation_is_committed():
+    async with make_failover_pool() as pool:
+        old = await fill(pool)
+        pool.log.fate = fate_of(FenceCheckout, late(1.0))
+        deleting = asyncio.ensure_future(delete(pool, old.id))
+        await pool.advance(0.3)
+        waiting = asyncio.ensure_future(take(pool, BOB, wait=5.0))
+        await pool.advance(0.5)
+        assert not deleting.done()
+        assert not waiting.done()
+        assert await deleting == 204
+        await waiting
+
+
+async def test_a_revoked_id_can_be_used_again_and_fails_over():
+    async with make_failover_pool() as pool:
+        old = await fill(pool, id="render")
+        assert await delete(pool, old.id) == 204
+        await pool.advance(0.5)
+        again = await take(pool, ANN, id="render")
+        await pool.advance(1.0)
+        pool.crash("gamma")
+        await wait_until_marked_down(pool, "gamma")
+        assert (await heartbeat_and_confirm(pool, "beta", again.token)).status == "adopted"
+
+
+async def test_the_pool_forgets_a_revocation_once_the_token_has_expired():
+    async with make_failover_pool() as pool:
+        await revoked(pool)
+        await pool.advance(TTL_S * 1.5)
+        assert not pool.server("alpha").state.servers["gamma"].moved_checkouts
+
+
+async def adopt_after_checkin(pool):
+    """Let beta adopt a checkout that gamma has ended, and whose seats it has granted again."""
+    old = await fill(pool)
+    await pool.checkin("gamma", old.token)
+    new = await take(pool, BOB)
+    pool.crash("gamma")
+    await wait_until_marked_down(pool, "gamma")
+    adopted = await heartbeat_and_confirm(pool, "beta", old.token)
+    assert adopted.status == "adopted"
+    return adopted, new
+
+
+@pytest.mark.parametrize("version", [VERSION_OF_1_1, state_version.LATEST_STATE_VERSION])
+async def test_a_returning_server_ends_a_checkout_adopted_after_its_checkin(monkeypatch, version):
+    monkeypatch.setattr(state_version, "LATEST_STATE_VERSION", version)
+    async with make_failover_pool() as pool:
+        adopted, new = await adopt_after_checkin(pool)
+        waiting = asyncio.ensure_future(pool.checkout("beta", CheckoutRequest("cad", 2, wait=3.0)))
+        await pool.until(pool.start("gamma").may_grant)
+        await heartbeat_and_confirm(pool, "gamma", new.token)
+        await pool.advance(1.0)
+        assert [in_use(pool, name) for name in pool.names] == [2, 2, 2]
+        await assert_only_new_holder_is_renewed(pool, "beta", adopted, new)
+        assert (await waiting)[1].code == "no_seats"
+
+
+@pytest.mark.parametrize("is_granted_again", [False, True])
+async def test_no_excess_remains_if_that_checkout_has_ended_again(is_granted_again):
+    async with make_failover_pool() as pool:
+        adopted, new = await adopt_after_checkin(pool)
+        await pool.checkin("beta", adopted.token)
+        if is_granted_again:
+            await must_checkout(pool, "beta", 2)
+        await pool.until(pool.start("gamma").may_grant)
+        await heartbeat_and_confirm(pool, "gamma", new.token)
+        await pool.advance(pool.lease_s + 1.0)
+        result = await heartbeat_and_confirm(pool, "gamma", new.token)
+        assert result.status == ("lost" if is_granted_again else "converted")
+        assert sum(in_use(pool, name) for name in pool.names) == 6
+
+
+async def test_a_client_that_never_got_its_replacement_keeps_the_adopted_checkout():
+    async with make_failover_pool() as pool:
+        old = await fill(pool)
+        await take(pool, ANN, instead_of=old.token)
+        pool.crash("gamma")
+        await wait_until_marked_down(pool, "gamma")
+        adopted = await heartbeat_and_confirm(pool, "beta", old.token)
+        assert adopted.status == "adopted"
+        await pool.until(pool.start("gamma").may_grant)
+        for _ in range(5):
+            await pool.advance(TTL_S / 3)
+            assert (await heartbeat_and_confirm(pool, "beta", adopted.token)).status == "renewed"
+        assert in_use(pool, "gamma") == 0
