@@ -161,7 +161,8 @@ def _warn_of_losses(
         if changed:
             lines.append(
                 f"the shared tokens in {join_names(changed)} go back to those in the backup: "
-                "replace any that you have revoked since with `licraft token new`"
+                "replace any that you have revoked since with `licraft token new` and "
+                "`licraft token forget`"
             )
     forgotten = {
         id: held
