@@ -21,6 +21,7 @@ import asyncio
 from bisect import bisect_left, insort
 from collections import Counter, deque
 from collections.abc import Callable, Hashable, Iterable
+from math import inf
 
 from licraft.core.client_identity import ClientIdentity
 from licraft.core.command_outcomes import DenialCode
@@ -76,6 +77,8 @@ _PAUSE_COMMITS = 4
 _MIN_PAUSE_S = 0.5
 _MAX_PAUSE_S = 2.0
 """A pause also delays requests that do not wait, whose clients time out after 5 s."""
+_RECHECK_S = 1.0
+"""After a change of the policy or the order, peers publish their new positions within this time."""
 _NOT_SEARCHING: QueueOrder = (1 << 60, 0.0, 0)
 """The `search_order` of seats that are kept for so long that nobody should await the outcome."""
 
@@ -115,6 +118,7 @@ class WaitQueue:
         self._limits_to_sweep: deque[str] = deque()
         self._dirty_limits: dict[str, None] = {}
         self._evaluated_index = -1
+        self._recheck_due_s = inf
         self._kept: dict[Waiter, list[Waiter]] = {}
         """The placeholders for `WaitCondition.kept`, by the way that they belong to."""
         self._grants_this_iteration = 0
@@ -206,6 +210,7 @@ class WaitQueue:
         for waiter in self._queued_waiters():
             if who in waiter.entry.ids_for_move_to_front:
                 self._move_to_wait_list(waiter, waiter.condition)
+        self._recheck_due_s = self._clock.now() + _RECHECK_S
 
     # -- joining and leaving the queue --------------------------------------------------------
 
@@ -355,6 +360,7 @@ class WaitQueue:
         self._waiters_to_evaluate = deque(
             sorted(self._queued_waiters(), key=lambda waiter: waiter.order)
         )
+        self._recheck_due_s = self._clock.now() + _RECHECK_S
 
     def tick(self) -> None:
         """Mark timed-out requests as overdue, and re-evaluate those that may be unblocked."""
@@ -367,6 +373,12 @@ class WaitQueue:
         for waiter in list(self._kept):
             if waiter.wait_list and not waiter.history.is_keeping(waiter.entry.age_s(now)):
                 self.reevaluate(waiter)
+        if now >= self._recheck_due_s and not self._waiters_to_evaluate:
+            # Only the first ready request is kept up to date. The others would count as demand for
+            # seats, although earlier requests now have the room in their limits.
+            self._recheck_due_s = inf
+            ready = (each for queue in self.busy.values() for each in queue.ready)
+            self._waiters_to_evaluate += (each for each in ready if each.condition.quotas)
         wait_lists = self._lists_to_evaluate
         if not wait_lists and self._evaluated_index != state.index:
             self._evaluated_index = state.index

@@ -170,3 +170,22 @@ async def test_a_wait_for_seats_begins_when_the_feature_opens():
         await site.pool.advance(150.0 - site.pool.now())
         assert site.pool.server("alpha").admin.views.get_feature("cad").waiting_for == {"seats": 1}
         assert 20 < (await site.metric("licraft_longest_wait_seconds"))["cad"] < 40
+
+
+@pytest.mark.gate
+@pytest.mark.parametrize("change", ["new policy", "move to the front"])
+async def test_a_request_that_falls_beyond_its_limit_is_no_longer_demand(change):
+    async with site_with(1, CLOSED if change == "new policy" else LIMIT) as site:
+        alpha = site.pool.server("alpha")
+        await site.take("alpha", "eve")
+        await site.wait("alpha", "bob")
+        await site.wait("beta", "ann")
+        await site.wait("beta", "farm")
+        await site.wait("alpha", "farm")
+        if change == "new policy":
+            policy = PolicyRequest(f"number: 2\nrules:\n{LIMIT}")
+            await alpha.admin.change_handlers.install_policy(policy)
+        else:
+            assert await alpha.admin.queue.move_to_front("c-farm-3") is None
+        await site.pool.advance(4.0)
+        assert alpha.admin.views.get_feature("cad").wanted == 3
