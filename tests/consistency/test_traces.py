@@ -451,6 +451,24 @@ async def test_why_counts_the_uncounted_units_of_several_borrows():
         assert (check.granted, check.unused) == (True, 1_000_000)
 
 
+async def test_the_free_seats_are_all_that_a_checkout_gets_after_editions_have_changed():
+    pro = Code("pro", "cad", 2, edition="pro")
+    old_pro = Code("old", "cad", 3, version=1, edition="pro")
+    async with make_pool(1, seed=0) as pool:
+        await play(
+            driver := Driver(pool),
+            install(Code("basic", "cad", 3, version=1, edition="basic"), pro),
+            reserve_for_bob(version=2),
+            v.TakeOffline(0, "r1", ANN, {"cad": 1}, version=2, hours=10),
+            install(old_pro, pro),
+            v.TakeOffline(0, "r2", FARM, {"cad": 1}, hours=26),
+            install(old_pro, Code("plain", "cad", 2)),
+        )
+        free = (await driver.ask_why(v.Checkout(0, "why", ANN, {"cad": 1}))).unused
+        await play(driver, *(v.Checkout(0, f"n{n}", ANN, {"cad": n}) for n in (free + 1, free)))
+        assert [each.request.id for each in driver.list_sessions("running")] == [f"n{free}"]
+
+
 async def test_the_move_of_a_checkout_without_units_is_forgotten():
     async with make_pool(3, seed=0) as pool:
         await play(
