@@ -79,17 +79,6 @@ tests/property/checkouts/test_seat_machine.py::TestSeats::runTest:
     class: late
     fault: After six lost responses, a seat that nobody uses stays until it expires.
 
-tests/property/checkouts/test_queue_model.py::test_the_pool_serves_and_lists_its_queue_as_the_model_does:
-  - seed: 20270101
-    class: order
-    fault: Two requests of a user with one reserved seat wait at two servers, and both pass an earlier request.
-    error: seed 6042
-  - seed: 20270102
-    class: figure
-    fault: A request that needs only seats is listed as waiting for its group's limit, because the pool also
-      counts an earlier request that its user's own limit will hold back. `run(496)` shows it.
-    error: assert 'limit' in {'seats'}
-
 tests/property/checkouts/test_waiting_machine.py::TestOrder::runTest:
   - seed: 20270102
     class: order
