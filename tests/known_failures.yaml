@@ -33,10 +33,6 @@ consistency:
     class: figure
     fault: The same as seed 34000275.
     error: wrong assigned in the API
-  - seed: 20273422
-    class: model
-    fault: A client joins a seat that the pool already counts at its version. The model counts it only now.
-    error: granted despite terms
   - seed: 20270226
     class: denial
     fault: An offline seat of a replaced code blocks its edition and its version, which is reserved. `free` rightly
