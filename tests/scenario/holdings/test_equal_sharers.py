@@ -366,6 +366,33 @@ async def test_a_limit_by_address_follows_the_client_at_that_address(first, even
 
 
 @either_order
+@pytest.mark.parametrize("event", ["nothing", "restart", "failover"])
+@pytest.mark.parametrize("before", ["10.0.0.0/24", "10.9.0.0/24"])
+async def test_a_later_limit_by_address_counts_a_shared_seat_until_that_client_leaves(
+    first, event, before
+):
+    async def take(user, at="beta"):
+        CLIENT_ADDRESS.set("10.1.0.1" if user == "bob" else "10.0.0.1")
+        return await office.take(user, at=at)
+
+    async def ask_beside_ann():
+        CLIENT_ADDRESS.set("10.0.0.2")
+        return getattr(await office.ask("cy", host="ws9", at="gamma"), "code", "granted")
+
+    async with open_shared(5, f"limit: cad, for: address {before}, together: 1") as office:
+        order = zip((first, "bob" if first == "ann" else "ann"), ("beta", "gamma"), strict=True)
+        seats = {user: await asyncio.ensure_future(take(user, at)) for user, at in order}
+        assert seats["ann"].id == seats["bob"].id
+        await office.disrupt(event)
+        await office.hold(TTL_S + 6, *seats.values())
+        await office.set_policy("limit: cad, for: address 10.0.0.0/24, together: 1")
+        await office.hold(3, *seats.values())
+        assert await asyncio.ensure_future(ask_beside_ann()) == "limit_reached"
+        await office.check_in(seats["ann"])
+        assert await asyncio.ensure_future(ask_beside_ann()) == "granted"
+
+
+@either_order
 @pytest.mark.parametrize("options", [BY_HOST, {}])
 async def test_all_clients_of_an_expired_seat_get_seats_again(first, options):
     async with open_shared(2) as office:
