@@ -275,8 +275,8 @@ class LedgerSync:
     ) -> RevokePeerResponse:
         revoked = [id for id in request.ids if self._revoker.revoke(id)]
         # The sender gives up earlier, and then reports that the outcome is unknown.
-        await self._revoker.wait(revoked, 2 * _RPC_TIMEOUT_S)
-        return RevokePeerResponse(revoked)
+        has_ended = await self._revoker.wait(revoked, 2 * _RPC_TIMEOUT_S)
+        return RevokePeerResponse(revoked if has_ended else [])
 
     def _add_tombstones(self, sender: str, request: EndedCheckoutsReport) -> RevokePeerResponse:
         self._grants.tombstones.mark_batch_permanently_ended(request.ids)

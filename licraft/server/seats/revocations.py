@@ -49,7 +49,7 @@ class Revoker:
         self._rosters = rosters
         self._ledger_file = ledger_file
         self._events = events
-        self.pending: dict[str, asyncio.Task[None]] = {}
+        self.pending: dict[str, asyncio.Task[bool]] = {}
         """The revocations that have not freed their seats yet, by checkout ID."""
         events.listeners.append(self._lift_fence_of_reused_id)
 
@@ -66,9 +66,14 @@ class Revoker:
         return self._end(id, reason)
 
     async def wait(self, ids: Iterable[str], within_s: float) -> bool:
-        """Wait until the revocations of these checkouts have finished. Return False on timeout."""
+        """Wait until the revocations of these checkouts have finished.
+
+        Return False on timeout, or if a checkout lives on: it was adopted, or this server stops.
+        """
         tasks = [self.pending[id] for id in ids if id in self.pending]
-        return not tasks or not (await asyncio.wait(tasks, timeout=within_s))[1]
+        if tasks:
+            await asyncio.wait(tasks, timeout=within_s)
+        return all(task.done() and not task.cancelled() and task.result() for task in tasks)
 
     def _end(self, id: str, reason: str) -> bool:
         is_known = self._grants.revoke(id)
@@ -76,7 +81,7 @@ class Revoker:
             self._events.set_end_reason(id, reason)
         return is_known
 
-    async def _fence_and_end(self, checkout: LedgerCheckout, reason: str) -> None:
+    async def _fence_and_end(self, checkout: LedgerCheckout, reason: str) -> bool:
         id = checkout.id
         ledger = self._grants.ledger
         try:
@@ -86,11 +91,13 @@ class Revoker:
                 await asyncio.sleep(_RETRY_S)
         finally:
             del self.pending[id]
-        if ledger.departing.get(id) is checkout:  # Otherwise, it was adopted or reclaimed.
-            self._grants.abort_handover(id)
-            if ledger.get(id) is checkout:
-                self._end(id, reason)
-                self._ledger_file.flush()  # The seats may be about to move to a peer.
+        if ledger.departing.get(id) is not checkout:
+            return False  # It was adopted or reclaimed.
+        self._grants.abort_handover(id)
+        if ledger.get(id) is checkout:
+            self._end(id, reason)
+            self._ledger_file.flush()  # The seats may be about to move to a peer.
+        return True
 
     async def _fence(self, checkout: LedgerCheckout) -> bool:
         """Keep the pool from restoring a checkout. Return False if this must be tried again."""

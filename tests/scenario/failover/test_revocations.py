@@ -29,7 +29,7 @@ from licraft.core.log.commands import FenceCheckout
 from licraft.schema.checkouts import CheckoutRequest, ClientInfo
 from licraft.schema.policies import PolicyRequest
 from licraft.schema.release_own_seats import ReleaseRequest
-from licraft.testing import late
+from licraft.testing import COMMITTED, LOST, late
 
 ANN = ClientInfo("c1", "ann", "ws1")
 BOB = ClientInfo("c2", "bob", "ws2")
@@ -271,3 +271,28 @@ async def test_a_client_that_never_got_its_replacement_keeps_the_adopted_checkou
             await pool.advance(TTL_S / 3)
             assert (await heartbeat_and_confirm(pool, "beta", adopted.token)).status == "renewed"
         assert in_use(pool, "gamma") == 0
+
+
+async def test_a_revocation_that_a_shutdown_cuts_short_is_not_reported_as_done():
+    async with make_failover_pool() as pool:
+        old = await fill(pool)
+        pool.log.fate = fate_of(FenceCheckout, LOST)
+        deleting = asyncio.ensure_future(delete(pool, old.id))
+        await pool.advance(0.2)
+        await pool.stop("gamma")
+        assert await deleting == 503
+
+
+async def test_a_revocation_that_an_adoption_overtakes_is_not_reported_as_done():
+    async with make_failover_pool() as pool:
+        old = await fill(pool)
+        pool.log.fate = fate_of(FenceCheckout, LOST)
+        deleting = asyncio.ensure_future(delete(pool, old.id))
+        await pool.advance(0.1)
+        pool.log.isolate("gamma")
+        await wait_until_marked_down(pool, "gamma")
+        await pool.advance(0.1)
+        assert (await heartbeat_and_confirm(pool, "beta", old.token)).status == "adopted"
+        pool.log.fate = lambda *_: COMMITTED
+        pool.log.heal()
+        assert await deleting == 503

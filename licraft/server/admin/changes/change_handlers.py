@@ -559,7 +559,7 @@ class AdminChangeHandlers:
             await asyncio.sleep(_PAUSE_S)
         if await self._revoker.wait([id], _COMMIT_S):
             return None
-        detail = f"the revocation of {id} was not committed within {_COMMIT_S:g} s: check again"
+        detail = f"the revocation of {id} was not committed in time: check again"
         return self._responses.failover_error(DenialCode.OUTCOME_UNKNOWN, detail)
 
     async def describe_checkout(self, id: str) -> str:
