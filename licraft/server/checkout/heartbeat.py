@@ -43,6 +43,8 @@ log = logging.getLogger(__name__)
 _RETRY_S = 1.0
 _FORWARD_TIMEOUT_S = 0.3
 _REVOCATION_TIMEOUT_S = 0.3
+_FORWARDED_REVOCATION_TIMEOUT_S = 0.125
+"""Half of the time that `RpcBatcher.run_in_time` allows."""
 
 HeartbeatsResult = tuple[int, HeartbeatAnswer | Problem]
 CheckinResult = tuple[int, CheckinAnswer | Problem]
@@ -186,7 +188,10 @@ class HeartbeatCheckinHandler:
         """Respond once the revoked seats are free, so that the next request can get them."""
         if self._seat_modes.revoker.pending:
             lost = (each.result.id for each in entries if each.result.status == "lost")
-            await self._seat_modes.revoker.wait(lost, _REVOCATION_TIMEOUT_S)
+            # A late response to a peer is dropped, with all the renewals in its batch.
+            forwarded_s = min(_FORWARDED_REVOCATION_TIMEOUT_S, self.state.lease_s / 12)
+            within_s = forwarded_s if is_forwarded else _REVOCATION_TIMEOUT_S
+            await self._seat_modes.revoker.wait(lost, within_s)
         return self._respond(request, entries, is_forwarded)
 
     def _limit_renewals(self, entries: list[HeartbeatEntry]) -> None:

@@ -296,3 +296,13 @@ async def test_a_revocation_that_an_adoption_overtakes_is_not_reported_as_done()
         pool.log.fate = lambda *_: COMMITTED
         pool.log.heal()
         assert await deleting == 503
+
+
+async def test_a_slow_revocation_does_not_fail_a_batch_of_forwarded_heartbeats():
+    async with make_failover_pool() as pool:
+        await pool.install({"cad": 12})
+        await add_rule(pool, "idle", "  time: 10m\n")
+        tokens = [(await take(pool, client)).token for client in (ANN, BOB)]
+        pool.log.fate = fate_of(FenceCheckout, late(0.4))
+        ended, busy = await report_idle_times(pool, "beta", tokens, [601.0, 0.0])
+        assert (ended.code, busy.status) == ("idle", "renewed")
