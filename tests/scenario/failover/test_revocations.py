@@ -306,3 +306,15 @@ async def test_a_slow_revocation_does_not_fail_a_batch_of_forwarded_heartbeats()
         pool.log.fate = fate_of(FenceCheckout, late(0.4))
         ended, busy = await report_idle_times(pool, "beta", tokens, [601.0, 0.0])
         assert (ended.code, busy.status) == ("idle", "renewed")
+
+
+async def test_a_request_with_the_id_of_a_pending_revocation_can_be_repeated():
+    async with make_failover_pool() as pool:
+        old = await fill(pool, id="render")
+        await add_rule(pool, "idle", "  time: 10m\n")
+        pool.log.fate = fate_of(FenceCheckout, late(1.0))
+        await lose_at_heartbeat(pool, old, "idle", [601.0])
+        again = CheckoutRequest("cad", 2, id="render", client=ANN)
+        assert (await pool.checkout("gamma", again))[0] == 503
+        await pool.advance(1.0)
+        assert (await pool.checkout("gamma", again))[0] == 201

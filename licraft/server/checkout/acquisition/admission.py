@@ -234,6 +234,9 @@ class AdmissionController:
         grants = self._grants
         sharing = self._seat_modes.sharing
         lost = options.lost
+        if lost is None and id in self._seat_modes.revoker.pending:
+            detail = "the earlier checkout with this id is still being revoked: try again"
+            return Problem(503, DenialCode.NO_QUORUM, detail, retry_after=0.1)
         is_taken = grants.ledger.get(id) is not None or grants.has_moved_away(id)
         may_be_sharer = sharing.sharers and (
             lost is not None
