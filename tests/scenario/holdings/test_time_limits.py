@@ -236,6 +236,15 @@ async def test_clients_with_different_limits_cannot_keep_a_seat_in_turn(pool):
         assert (await SimulatedHolder(pool).start()).seat.ends_in == pytest.approx(60, abs=1)
 
 
+async def test_a_client_gets_its_full_time_beside_the_first_holder_with_a_longer_limit(pool):
+    async with pool:
+        longer = RULE.replace("everyone", "ann").replace("60s", "120s")
+        first = await share_a_seat(pool, "host", longer + RULE)
+        await run(92, [first], "alpha")
+        second = await SimulatedHolder(pool, "bob").start("beta")
+        assert (second.seat.id, second.seat.ends_in) == (first.seat.id, pytest.approx(60, abs=1))
+
+
 async def test_a_client_beside_an_exempt_one_gets_its_full_time_on_an_old_seat(pool):
     async with pool:
         first = await share_a_seat(pool, "host", RULE.replace("everyone", "bob"))

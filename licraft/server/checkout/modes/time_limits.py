@@ -95,8 +95,8 @@ class TimeLimitTracker:
         """Return the term of a client that joins the `others` on a seat.
 
         It continues the latest running timer with the same limit. If there is none, and the seat is
-        already older than its limit, it ends no later than the others. Without these two rules,
-        clients that use the seat in turn could keep it forever.
+        already older than all their limits, it ends no later than the others. Without these two
+        rules, clients that use the seat in turn could keep it forever.
         """
         if not own.time_s:
             return own
@@ -107,7 +107,8 @@ class TimeLimitTracker:
         }
         running = (since_s for since_s, each in alike.items() if (self.seconds_left(each) or 0) > 0)
         since_s = max(running, default=None)
-        if since_s is None and own.since_s - seat.granted_at_s >= own.time_s:
+        longest_s = max([own.time_s, *(each.term.time_s for each in others if each.term)])
+        if since_s is None and own.since_s - seat.granted_at_s >= longest_s:
             times_s = map(self.seconds_left, others)
             left_s = max((inf if each is None else each for each in times_s), default=inf)
             since_s = own.since_s - max(0.0, own.time_s - left_s)
