@@ -1,6 +1,7 @@
 """Heartbeats and repeated checkout requests that a load balancer sends to any server."""
 
 import asyncio
+from datetime import timedelta
 
 import pytest
 from msgspec import structs
@@ -15,6 +16,7 @@ from support.virtual.scenario_helpers import (
 )
 
 from licraft.core.log.commands import RequestHandover
+from licraft.policies.schedule import to_utc_datetime
 from licraft.schema.checkouts import (
     CheckoutRequest,
     CheckoutsRequest,
@@ -159,18 +161,22 @@ async def test_the_owner_learns_how_long_a_seat_has_been_idle():
         assert used(pool) == 0
 
 
-@pytest.mark.parametrize("has_hours", [False, True])
-async def test_a_heartbeat_names_the_timeout_of_a_rule_that_is_newer_than_the_grant(has_hours):
+@pytest.mark.parametrize("delay_s", [0, 240])
+async def test_a_heartbeat_names_the_timeout_of_a_rule_that_applies_only_after_the_grant(delay_s):
     async with make_failover_pool() as pool:
         await pool.install({"cad": 3})
         _, granted = await pool.checkout("alpha", REQUEST)
-        policy = IDLE_POLICY.replace("20m", "20m, hours: 0:00-23:59" if has_hours else "20m")
+        begin = to_utc_datetime(pool.server("alpha").clock.wall() + delay_s)
+        hours = f", hours: '{begin:%H:%M}-{begin + timedelta(hours=1):%H:%M}'" if delay_s else ""
+        policy = IDLE_POLICY.replace("20m", f"20m{hours}")
         await pool.server("alpha").admin.change_handlers.install_policy(PolicyRequest(policy))
         timeouts = []
-        for _ in range(9):
+        for _ in range(round(delay_s * 1.5 / (TTL_S / 3)) + 9):
             await pool.advance(TTL_S / 3)
             timeouts += (each.idle_after for each in await pool.heartbeat("beta", granted.token))
-        assert (timeouts[:3], timeouts[-1]) == ([1200] * 3, 1200 if has_hours else None)
+        assert timeouts[0] == (None if delay_s else 1200)
+        assert timeouts.count(1200) >= 3
+        assert timeouts[-1] is None  # Naming it makes heartbeats slower.
 
 
 async def test_forwarded_heartbeats_are_proved_and_deliver_a_renewed_license():

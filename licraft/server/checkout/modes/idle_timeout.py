@@ -8,14 +8,13 @@ from __future__ import annotations
 
 from collections import OrderedDict
 from collections.abc import Iterable
-from math import inf
 
 from licraft.core.command_outcomes import DenialCode
 from licraft.core.licenses.editions import MIN_IDLE
 from licraft.core.seats.ledger import LedgerCheckout
 from licraft.core.seats.pool_held_seats import is_step_checkout
 from licraft.policies.policy import Policy
-from licraft.policies.schedule import ALWAYS
+from licraft.policies.schedule import RuleSchedule, to_utc_datetime
 from licraft.schema.checkouts import ClientInfo, HeartbeatResult
 from licraft.server.checkout.eligibility.policy_evaluator import PolicyEvaluator
 from licraft.server.checkout.modes.sharing import SharedSeatManager
@@ -52,21 +51,28 @@ class IdleTimeoutEnforcer:
         self.is_announcing = False
         """Whether heartbeats must call `announce_timeouts`, which makes them much slower."""
         self._policy: Policy | None = None
+        self._schedules: list[RuleSchedule] = []
+        self._are_active: list[bool] = []
         self._announce_until_s = 0.0
 
     def tick(self) -> None:
-        """Announce a new policy's timeouts until every holder has sent several heartbeats.
+        """Announce changed timeouts until every holder has sent several heartbeats.
 
-        A rule with a schedule can begin to apply at any time, so it is always announced.
+        They change with the policy, and when the schedule of an `idle` rule begins or ends.
         """
         now = self._clock.now()
+        state = self._grants.state
         policy = self._policy_evaluator.current
         if policy is not self._policy:
             self._policy = policy
-            schedules = (rule.schedule for rule in policy.rules if rule.verb == "idle")
-            usual_s = 2 * self._grants.state.longest_ttl_s
-            times_s = (usual_s if each == ALWAYS else inf for each in schedules)
-            self._announce_until_s = now + max(times_s, default=0.0)
+            self._schedules = list(
+                dict.fromkeys(rule.schedule for rule in policy.rules if rule.verb == "idle")
+            )
+            self._are_active = []
+        are_active = [each.is_active(to_utc_datetime(state.time_s)) for each in self._schedules]
+        if are_active != self._are_active:
+            self._are_active = are_active
+            self._announce_until_s = now + 2 * state.longest_ttl_s
         self.is_announcing = now < self._announce_until_s
 
     def timeout_s(self, checkout: LedgerCheckout, client: ClientInfo | None) -> float | None:
