@@ -124,12 +124,15 @@ def keep_permissions(own: ConfiguredServer, advice: list[str]) -> Iterator[None]
 def keep_directory_mode(layout: Layout, advice: list[str]) -> Iterator[None]:
     """Give /etc/licraft its owner and mode back after the block, unless the server is locked out.
 
-    Without a record of installed files, the mode may be that of a release before 1.1.
+    A release before 1.1 has left no record of installed files, and its own mode is not kept.
     """
     directory = SYSTEM_CONFIG_DIR
-    old = directory.stat() if is_installed(layout) and any(directory.glob(".installed-*")) else None
+    old = directory.stat() if is_installed(layout) else None
+    has_record = any(directory.glob(".installed-*"))
     yield
     if old is None or old.st_mode & stat.S_IWOTH:
+        return
+    if not has_record and old.st_mode & 0o777 in (0o750, 0o751):
         return
     is_open = old.st_mode & stat.S_IXOTH
     if is_open or (old.st_mode & stat.S_IXGRP and old.st_gid == directory.stat().st_gid):
