@@ -5,9 +5,11 @@ from __future__ import annotations
 import asyncio
 import math
 from collections.abc import Coroutine, Hashable
-from typing import Any
+from typing import Any, TypeVar
 
 from licraft.system.task_error_logging import log_task_failure
+
+_T = TypeVar("_T")
 
 
 class IntervalTimer:
@@ -34,12 +36,10 @@ class BackgroundTasks:
     """The tasks of a server that no caller awaits. Their errors are logged."""
 
     def __init__(self) -> None:
-        self._tasks: dict[Hashable, asyncio.Task[None]] = {}
+        self._tasks: dict[Hashable, asyncio.Task[Any]] = {}
         self._detached: set[asyncio.Task[None]] = set()
 
-    def start(
-        self, coroutine: Coroutine[Any, Any, None], key: Hashable = None
-    ) -> asyncio.Task[None]:
+    def start(self, coroutine: Coroutine[Any, Any, _T], key: Hashable = None) -> asyncio.Task[_T]:
         """Start a task that is cancelled when the server stops.
 
         A `key` names the task for `is_running` and `cancel`. It must not belong to a running task.
