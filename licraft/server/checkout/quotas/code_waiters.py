@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import hashlib
 from collections import Counter
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Hashable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import lru_cache
 
@@ -26,13 +26,15 @@ from licraft.policies.policy import QuotaDemand
 from licraft.server.checkout.model.seat_request import SeatRequest
 from licraft.server.checkout.quotas.quota_claimer import QuotaClaimer
 from licraft.server.consensus.replicated_state import ReplicatedState
-from licraft.server.license.code_selection import CodeFilter, CodeSelector
+from licraft.server.license.code_selection import CodeFilter, CodeSelection, CodeSelector
 from licraft.server.seats.quota_waiters import (
     CODE_SET_INFIX,
+    OVERTAKING_LANE,
     Precedence,
     QuotaWaiterRegistry,
     version_quota_name,
 )
+from licraft.util.memoization import memoize_by
 
 FreeSeats = list[tuple[str, int]]
 """The free seats under each of some license terms, best first."""
@@ -40,6 +42,34 @@ FreeSeats = list[tuple[str, int]]
 _NO_PROOF = "-"
 _ANY_SIGNER = "*"
 _MAX_NAMED_CODES = 128
+# From one request in the queue to the next, the seats that are owed change in only a few sets.
+_choose_terms = lru_cache(maxsize=256)(choose_terms)
+
+
+@dataclass(frozen=True, slots=True)
+class _Supply:
+    """The seats that a demand could get if nobody waited."""
+
+    free: FreeSeats
+    signer: str
+    total: dict[str, int]
+    """The free seats of the same terms for a request that needs no proof."""
+
+    def subtract(self, taken: dict[str, Counter[str]]) -> FreeSeats:
+        """Return the free seats without those that are `taken`, which are listed by signer."""
+        if not taken:
+            return self.free
+        own = self.signer
+        seats: Counter[str] = Counter()
+        proofs: Counter[str] = Counter()
+        for signer, its in taken.items():
+            seats.update(its)
+            if signer != _NO_PROOF and (signer == own or _ANY_SIGNER in (signer, own)):
+                proofs.update(its)
+        return [
+            (key, max(0, min(count - proofs.get(key, 0), self.total[key] - seats.get(key, 0))))
+            for key, count in self.free
+        ]
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,7 +78,10 @@ class _CodeSet:
 
     name: str
     signer: str
-    demand: QuotaDemand
+    selection: CodeSelection
+    supply: _Supply
+    room: int
+    """The most seats that one of those requests could get if nobody else waited."""
 
 
 class CodeWaiters:
@@ -65,6 +98,11 @@ class CodeWaiters:
         self._quota_waiters = quota_waiters
         self._quota_claimer = quota_claimer
         self._code_selector = code_selector
+        # Every request of a burst looks at the same sets, and counting one takes a pass over all
+        # of the feature's codes. The counts hold until the next log entry.
+        self._counted_sets = memoize_by(
+            dict[Hashable, _CodeSet], key=lambda: replicated.state.index
+        )
 
     def list_free(
         self, request: SeatRequest, demand: QuotaDemand, old_ids: Sequence[str] = ()
@@ -87,14 +125,16 @@ class CodeWaiters:
         common_ids = old_ids if precedence.lane in old_ids else ()
         taken: dict[str, Counter[str]] = {}
         rival = _build_rival_demand(demand, precedence)
-        for each in self._iter_code_sets(request.feature, rival, precedence):
-            free = self._subtract(request, each.demand, common_ids, taken)
+        for each in self._iter_code_sets(request, rival, precedence, common_ids):
+            free = each.supply.subtract(taken)
             is_proved = each.signer != _NO_PROOF
-            room = count_choosable_seats(free, proved=is_proved)
+            room = each.room
+            if precedence.lane == OVERTAKING_LANE:  # In other lanes, the room makes no difference.
+                room = count_choosable_seats(free, proved=is_proved)
             if seats := self._quota_waiters.count_owed(each.name, precedence, room):
-                chosen = choose_terms(free, seats, proved=is_proved) or free
+                chosen = _choose_terms(tuple(free), seats, proved=is_proved) or free
                 taken.setdefault(each.signer, Counter()).update(dict(chosen))
-        remaining = self._subtract(request, demand, old_ids, taken)
+        remaining = self._count_supply(request, demand, old_ids).subtract(taken)
         if demand.proofs is None:
             return remaining
         # A proof counts at its code's version, whichever version the request names.
@@ -112,10 +152,8 @@ class CodeWaiters:
     def is_stalled(self, request: SeatRequest, demand: QuotaDemand, precedence: Precedence) -> bool:
         """Return whether an earlier request holds up seats that it cannot take yet."""
         rival = _build_rival_demand(demand, precedence)
-        for each in self._iter_code_sets(request.feature, rival, precedence):
-            free = self.list_free(request, each.demand)
-            room = count_choosable_seats(free, proved=each.signer != _NO_PROOF)
-            if self._quota_waiters.is_stalled(each.name, precedence.order, room):
+        for each in self._iter_code_sets(request, rival, precedence):
+            if self._quota_waiters.is_stalled(each.name, precedence.order, each.room):
                 return True
         return any(
             self._quota_waiters.is_stalled(name, precedence.order, room)
@@ -143,9 +181,15 @@ class CodeWaiters:
         return tuple(names)
 
     def _iter_code_sets(
-        self, feature: str, rival: QuotaDemand, precedence: Precedence
+        self,
+        request: SeatRequest,
+        rival: QuotaDemand,
+        precedence: Precedence,
+        old_ids: Sequence[str] = (),
     ) -> Iterator[_CodeSet]:
         """Yield the sets of codes that earlier requests wait for, the smallest first."""
+        feature = request.feature
+        counted = {} if old_ids else self._counted_sets()
         names = self._quota_waiters.list_code_sets(feature)
         for name in sorted(names, key=lambda each: (each.count(","), each)):
             if not self._quota_waiters.seats_ahead(name, precedence.order):
@@ -153,38 +197,30 @@ class CodeWaiters:
             signer, _, digests = name.partition(CODE_SET_INFIX)[2].rpartition(" ")
             vendors = {_NO_PROOF: None, _ANY_SIGNER: ()}.get(signer, (signer,))
             selection = self._code_selector.select(feature, CodeFilter(vendors=vendors))
-            if (terms := selection.demand) is not None:
-                usable = tuple(key for key in terms.eligible if _digest(key) in digests)
+            if (terms := selection.demand) is None:
+                continue
+            found = counted.get((name, rival, request.count))
+            if found is None or found.selection is not selection:
+                usable = _select_named(terms.eligible, digests)
                 proofs = selection.provable.seats if selection.provable else None
                 demand = replace(rival, proofs=proofs, terms=replace(terms, eligible=usable))
-                yield _CodeSet(name, signer, demand)
+                supply = self._count_supply(request, demand, old_ids)
+                room = count_choosable_seats(supply.free, proved=signer != _NO_PROOF)
+                found = _CodeSet(name, signer, selection, supply, room)
+                counted[name, rival, request.count] = found
+            yield found
 
-    def _subtract(
-        self,
-        request: SeatRequest,
-        demand: QuotaDemand,
-        old_ids: Sequence[str],
-        taken: dict[str, Counter[str]],
-    ) -> FreeSeats:
-        """Return the free seats without those that are `taken`, which are listed by signer."""
+    def _count_supply(
+        self, request: SeatRequest, demand: QuotaDemand, old_ids: Sequence[str]
+    ) -> _Supply:
         free = self.list_free(request, demand, old_ids)
-        if not taken or (terms := demand.terms) is None:
-            return free
-        own = _name_signer(terms)
-        seats: Counter[str] = Counter()
-        proofs: Counter[str] = Counter()
-        for signer, its in taken.items():
-            seats += its
-            if signer != _NO_PROOF and (signer == own or _ANY_SIGNER in (signer, own)):
-                proofs += its
+        if (terms := demand.terms) is None or not terms.provable:
+            return _Supply(free, _NO_PROOF, dict(free))
         unproved = replace(
             demand, proofs=None, terms=replace(terms, provable=(), signer="", foreign=())
         )
-        total = dict(free if own == _NO_PROOF else self.list_free(request, unproved, old_ids))
-        return [
-            (key, max(0, min(count - proofs[key], total.get(key, count) - seats[key])))
-            for key, count in free
-        ]
+        total = dict(free + self.list_free(request, unproved, old_ids))
+        return _Supply(free, _name_signer(terms), total)
 
     def _iter_version_rooms(
         self, feature: str, demand: QuotaDemand, terms_key: str = ""
@@ -250,6 +286,11 @@ def _list_usable_terms(terms: TermsDemand, count: int) -> list[str]:
 
 def _name_signer(terms: TermsDemand) -> str:
     return (terms.signer or _ANY_SIGNER) if terms.provable else _NO_PROOF
+
+
+@lru_cache(maxsize=256)
+def _select_named(keys: tuple[str, ...], digests: str) -> tuple[str, ...]:
+    return tuple(key for key in keys if _digest(key) in digests)
 
 
 @lru_cache(maxsize=16_384)
