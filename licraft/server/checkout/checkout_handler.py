@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Awaitable, Callable
+from functools import partial
 
 import msgspec
 from msgspec import UNSET
@@ -164,6 +165,9 @@ class CheckoutHandler:
         term = self._inherit_time_limit(request, instead_of) if instead_of else None
         if term is not None and isinstance(term, Problem):  # `isinstance` is slow if it fails.
             return self._deny(request_own_seats(request), term)
+        relist = (
+            partial(self._list_choices, request, id) if request.wait and not seat_request else None
+        )
         if seat_request is None and (
             request.feature in self._license_manager.terms.prices
             or request.alternatives
@@ -175,7 +179,7 @@ class CheckoutHandler:
                 first = AcquireRequest(
                     alternatives[:1], client, request.wait, options=options, term=term
                 )
-                return self._acquire_single_feature(first, asked, [alternatives])
+                return self._acquire_single_feature(first, asked, [alternatives], relist)
             seat_request = alternatives[0]
         plan = self._admission.admit_body(request, seat_request, client, sent, options)
         is_plain = plan is FAST_PATH_PLAN and seat_request is None and not request.nonce
@@ -191,7 +195,11 @@ class CheckoutHandler:
             return self._deny(seat_request, plan)
         parts = [msgspec.structs.replace(seat_request, id=id)]
         slow = AcquireRequest(parts, client, request.wait, options=options, term=term)
-        return self._acquire_single_feature(slow, asked)
+        return self._acquire_single_feature(slow, asked, (), relist)
+
+    def _list_choices(self, request: CheckoutRequest, id: str) -> Choices:
+        ways = self._admission.pricing.list_alternatives(request)
+        return [[msgspec.structs.replace(each, id=id) for each in ways]]
 
     def _grant_plain(
         self, id: str, request: CheckoutRequest, client: ClientIdentity
@@ -336,7 +344,11 @@ class CheckoutHandler:
         return status, response
 
     async def _acquire_single_feature(
-        self, acquire_request: AcquireRequest, asked: str, choices: Choices = ()
+        self,
+        acquire_request: AcquireRequest,
+        asked: str,
+        choices: Choices,
+        relist: Callable[[], Choices] | None,
     ) -> CheckoutResult:
         """Acquire seats for a single-feature request that could not be granted immediately."""
         if (
@@ -351,19 +363,27 @@ class CheckoutHandler:
             if direct is not None:
                 self._borrower.borrow_if_needed(self._grants.queue(request.feature))
                 return 201, self._responder.respond(direct, asked)
-        status, response = await self.acquire(acquire_request, asked, choices)
+        status, response = await self.acquire(acquire_request, asked, choices, relist)
         return status, response if isinstance(response, Problem) else response[0]
 
     async def acquire(
-        self, acquire_request: AcquireRequest, asked: str, choices: Choices = ()
+        self,
+        acquire_request: AcquireRequest,
+        asked: str,
+        choices: Choices = (),
+        relist: Callable[[], Choices] | None = None,
     ) -> tuple[int, list[Authorization] | Problem]:
         """Grant every feature of the request, and return the HTTP status and result.
 
         The status is 201, or 200 if all features had already been granted. Any other status is a
         denial. `asked` is the ID that the client sent. `choices` lists the alternatives for each
-        part, if any part has several.
+        part, if any part has several. `relist` lists them again while the request waits.
         """
-        if choices:
+        if relist is not None:
+            acquired = await self._alternative_acquirer.acquire_at_current_prices(
+                acquire_request, choices, relist
+            )
+        elif choices:
             acquired = await self._alternative_acquirer.acquire(acquire_request, choices)
         else:
             acquired = await self._acquirer.acquire_all(acquire_request)

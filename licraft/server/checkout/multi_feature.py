@@ -7,6 +7,7 @@ failover need no special handling. `SeatAcquirer` does the waiting.
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping
+from functools import partial
 
 from licraft.core.client_identity import ClientIdentity
 from licraft.core.command_outcomes import DenialCode
@@ -70,8 +71,9 @@ class MultiFeatureHandler:
         has_prices = any(map(pricing.has_alternatives, parts))
         choices = pricing.list_choices(parts) if has_prices else ()
         own = [request_own_seats(part) for part in parts]
+        relist = partial(pricing.list_choices, parts) if request.wait else None
         return self._acquire_all_features(
-            AcquireRequest(own, client, request.wait), choices, request.id or ""
+            AcquireRequest(own, client, request.wait), choices, request.id or "", relist
         )
 
     async def checkout_for_booking(
@@ -152,7 +154,11 @@ class MultiFeatureHandler:
         ]
 
     async def _acquire_all_features(
-        self, acquire_request: AcquireRequest, choices: Choices, asked: str = ""
+        self,
+        acquire_request: AcquireRequest,
+        choices: Choices,
+        asked: str = "",
+        relist: Callable[[], Choices] | None = None,
     ) -> CheckoutsResult:
-        status, response = await self._checkouts.acquire(acquire_request, asked, choices)
+        status, response = await self._checkouts.acquire(acquire_request, asked, choices, relist)
         return status, response if isinstance(response, Problem) else CheckoutsAnswer(response)

@@ -238,6 +238,12 @@ class WaitQueue:
         self._move_to_wait_list(waiter, condition)
         return True
 
+    def set_timeouts(self, waiter: Waiter, timeouts: WaitDeadlines) -> None:
+        """Change the deadlines of a request that is in a wait list."""
+        self._cancel_wait_timeout(waiter)
+        waiter.timeouts = timeouts
+        self._start_wait_timeout(waiter)
+
     def pause_waiting(self, waiter: Waiter) -> None:
         """Take a request out of its wait list while it is being processed.
 

@@ -58,7 +58,7 @@ from licraft.server.context import ServerContext
 from licraft.server.events.denials import DenialTracker
 from licraft.server.seats.borrower import Borrower
 from licraft.server.seats.grants import GrantManager
-from licraft.server.seats.waiters import WaitCondition, Waiter
+from licraft.server.seats.waiters import WaitCondition, WaitDeadlines, Waiter
 
 _RETRY_DELAY_S = 0.05
 _SLOW_RETRY_DELAY_S = 1.0
@@ -144,6 +144,10 @@ class SeatAcquirer:
         for publisher in self._publishers:
             publisher.tick(self._grants.incarnation)
         self._demand_publisher.tick()
+
+    def now(self) -> float:
+        """Return the time by which requests wait."""
+        return self._context.now()
 
     def record_arrival(self, request: AcquireRequest) -> AcquireRequest:
         """Return a request that counts as arriving now, however much later it joins the queue."""
@@ -256,6 +260,7 @@ class SeatAcquirer:
         id = request.parts[0].id
         client = request.client
         entry = request.race.entry if request.race else None
+        entry = entry or (request.poll.entry if request.poll else None)
         seats = dict[str, int]()
         waited_s = 0.0
         first = strip_generated_id(request.parts[0].client_request)
@@ -505,15 +510,37 @@ class SeatAcquirer:
         waiter = attempt.waiter
         attempt.recount_since_s = None
         context = copy_context()  # Rules that match on address need `CLIENT_ADDRESS`.
-        waiter.evaluate = partial(context.run, self.wait_evaluator.evaluate, attempt)
+        waiter.evaluate = partial(context.run, self._evaluate, attempt)
         waiter.set_aside = partial(context.run, self._set_aside_all_seats, attempt)
         if not attempt.has_waited:
             attempt.has_waited = True
             self._record_wait(attempt)
+        self._end_outdated_poll(attempt)
         queue = self._grants.queue(waiter.condition.feature)
         self._grants.serve_queue(queue)
         self._borrower.borrow_if_needed(queue, attempt.acquire_request.reason)
         return waiter.decision
+
+    def _evaluate(self, attempt: AcquireAttempt) -> WaitCondition | None:
+        self._end_outdated_poll(attempt)
+        return self.wait_evaluator.evaluate(attempt)
+
+    def _end_outdated_poll(self, attempt: AcquireAttempt) -> None:
+        """Let all ways of a request time out, but hold their positions, if there are new ways."""
+        request = attempt.acquire_request
+        poll = request.poll
+        if poll is None or poll.must_start_over or not poll.has_new_ways():
+            return
+        now = self._context.now()
+        if now >= attempt.timeouts.deadline_s:
+            return
+        poll.must_start_over = True
+        poll.entry = attempt.waiter.entry
+        for each in self._running.get((poll.entry.id, request.client.id), ()):
+            if each.acquire_request.poll is poll:
+                each.timeouts = WaitDeadlines(now, now, now, resumes=True)
+                if each.waiter.wait_list is not None:
+                    self._wait_queue.set_timeouts(each.waiter, each.timeouts)
 
     def _record_wait(self, attempt: AcquireAttempt) -> None:
         """Announce a new wait, or correct the count of denials for one that is resumed."""

@@ -10,13 +10,14 @@ from __future__ import annotations
 
 import asyncio
 import math
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 from itertools import product
 
 from msgspec import structs
 
 from licraft.core.command_outcomes import DenialCode
+from licraft.schema.fields import SLICE_S
 from licraft.schema.problems import Problem
 from licraft.server.checkout.acquisition.acquire import SeatAcquirer
 from licraft.server.checkout.acquisition.admission import AdmissionController
@@ -24,6 +25,7 @@ from licraft.server.checkout.model.acquire_request import (
     AcquireRequest,
     Denied,
     Granted,
+    Poll,
     Race,
 )
 from licraft.server.checkout.model.denial_helpers import is_worth_waiting
@@ -31,6 +33,7 @@ from licraft.server.checkout.model.seat_request import SeatRequest
 from licraft.server.checkout.quotas.product_quotas import restate_for_product
 from licraft.server.seats.checkout_ownership import is_same_request
 from licraft.server.seats.grants import GrantManager
+from licraft.util.memoization import memoize_by
 
 MAX_QUEUED_WAYS = 16
 """The most combinations of alternatives in which one request waits."""
@@ -50,6 +53,38 @@ class AlternativeAcquirer:
         self._admission = admission
         self._acquirer = acquirer
 
+    async def acquire_at_current_prices(
+        self, request: AcquireRequest, choices: Choices, list_choices: Callable[[], Choices]
+    ) -> Granted | Denied:
+        """Like `acquire`, but start over at the same position if a new license adds choices."""
+        deadline_s = self._acquirer.now() + request.wait_s
+        choices = choices or [[part] for part in request.parts]
+        resumes = request.wait_s >= SLICE_S
+        entry = None
+        while True:
+            poll = Poll(self._watch_prices(choices, list_choices), resumes, entry)
+            result = await self.acquire(replace(request, poll=poll), choices)
+            is_final = isinstance(result, Granted) or result.problem.code == DenialCode.SUPERSEDED
+            left_s = deadline_s - self._acquirer.now()
+            if is_final or not poll.must_start_over or left_s <= 0:
+                return result
+            choices, entry = list_choices(), poll.entry
+            request = replace(request, wait_s=left_s)
+
+    def _watch_prices(
+        self, choices: Choices, list_choices: Callable[[], Choices]
+    ) -> Callable[[], bool]:
+        """Return a function that tells whether a change of the license has added to `choices`."""
+        generation = self._admission.pricing.generation
+        listed = generation()
+
+        def has_new_ways() -> bool:
+            return generation() is not listed and bool(
+                _identify_ways(list_choices()) - _identify_ways(choices)
+            )
+
+        return memoize_by(has_new_ways, key=generation)
+
     async def acquire(self, request: AcquireRequest, choices: Choices) -> Granted | Denied:
         """Acquire one of the choices for each part of `request`, or return the denial."""
         choices = [self._drop_hopeless(request, each) for each in choices]
@@ -62,7 +97,7 @@ class AlternativeAcquirer:
         # A request that has waited before must not give up its queue positions.
         is_resumed = (
             request.wait_s
-            and request.parts[0].client_request.waited
+            and (request.parts[0].client_request.waited or (request.poll and request.poll.entry))
             and combinations <= MAX_QUEUED_WAYS
         )
         if not is_resumed:
@@ -109,7 +144,7 @@ class AlternativeAcquirer:
             untried.remove(ranks := min(untried))
             parts = [each[rank] for each, rank in zip(choices, ranks, strict=True)]
             result = await self._acquirer.acquire_all(
-                replace(request, parts=parts, wait_s=0.0, is_counted=False)
+                replace(request, parts=parts, wait_s=0.0, is_counted=False, poll=None)
             )
             if isinstance(result, Granted) or _ends_request(result.problem):
                 return result
@@ -157,6 +192,14 @@ class AlternativeAcquirer:
                     self._grants.wait_queue.dequeue(alternative)
         found = [denied for _, denied in sorted(denials.items())]
         return _combine_denials(found, len(alternatives[0]))
+
+
+def _identify_ways(choices: Choices) -> set[tuple[str, str, str]]:
+    return {
+        (way.product_name, way.feature, way.price.key if way.price else "")
+        for ways in choices
+        for way in ways
+    }
 
 
 def _list_successors(

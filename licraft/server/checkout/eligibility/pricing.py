@@ -68,6 +68,10 @@ class Pricing:
     def _state(self) -> PoolState:
         return self._replicated.state
 
+    def generation(self) -> object:
+        """Return a value that changes whenever the license's prices may have changed."""
+        return self._license_manager.terms
+
     def has_alternatives(self, request: CheckoutRequest) -> bool:
         """Return whether a request might be served from more than its feature's own seats."""
         if request.booking and self.is_product(request.feature):

@@ -45,6 +45,18 @@ class Race:
     """Their common position in the queue, once the first of them has started."""
 
 
+@dataclass(slots=True)
+class Poll:
+    """A client's wait, which this server starts over if there are new ways to serve the request."""
+
+    has_new_ways: Callable[[], bool]
+    resumes: bool
+    """Whether the client repeats its request when the whole wait is over."""
+    entry: QueueEntry | None = None
+    """The request's position in the queue, once its wait has been ended early."""
+    must_start_over: bool = False
+
+
 @dataclass(frozen=True, slots=True)
 class AcquireRequest:
     """One client's request for seats of one or more features, granted all or nothing.
@@ -68,6 +80,7 @@ class AcquireRequest:
     """Whether its wait is announced and its denial counted. That is so for one alternative only."""
     arrived_s: float | None = None
     """When it arrived, if its alternatives are tried one after another."""
+    poll: Poll | None = None
 
     @property
     def is_failover(self) -> bool:
@@ -276,11 +289,12 @@ class AcquireAttempt:
         self.acquire_request = acquire_request
         self.waiter = waiter
         search_s = grants.state.lease_s / 2 if acquire_request.is_failover else SEARCH_TIMEOUT_S
+        poll = acquire_request.poll
         self.timeouts = WaitDeadlines(
             now + acquire_request.wait_s,
             now + max(acquire_request.wait_s, _GRACE_S),
             now + max(acquire_request.wait_s, search_s),
-            resumes=acquire_request.wait_s >= SLICE_S,
+            resumes=poll.resumes if poll else acquire_request.wait_s >= SLICE_S,
         )
         self.has_waited = False
         self._capped_product = ""
