@@ -44,10 +44,14 @@ def _update_trend(holdings: Holdings, trend: Trend, now: float) -> Trend:
     """Return the trend with what has changed since the previous plan."""
     mix = holdings.class_mix
     has_traded = trend.before_trade and Counter(mix.leased) - trend.before_trade
+    # Seats that only cover the holders serve no request. Waiting for them to arrive would leave the
+    # requests out of the next report, and the parent would serve later ones first.
+    has_grown = mix.total > max(trend.leased, trend.in_use)
     return replace(
         trend,
         leased=mix.total,
-        grown_s=now if mix.total > trend.leased or has_traded else trend.grown_s,
+        in_use=min(holdings.in_use, sum(holdings.holds.values())),
+        grown_s=now if has_grown or has_traded else trend.grown_s,
         least_in_use=min(trend.least_in_use, holdings.in_use),
         floor=Counter(),
         before_trade=None,

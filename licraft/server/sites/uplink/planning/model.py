@@ -90,6 +90,8 @@ class Trend:
     """What the planner remembers of one feature."""
 
     leased: int = 0
+    in_use: int = 0
+    """The seats in use. Just after a license change, the lease may not include them."""
     grown_s: float = -math.inf
     """When the lease last got new seats."""
     least_in_use: int = 0
