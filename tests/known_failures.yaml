@@ -68,6 +68,18 @@ consistency --sites:
     class: denial
     fault: A request waits at a site beside an offline seat whose code was replaced.
     error: left waiting for no reason
+  - seed: 87
+    class: denial
+    fault: A site is denied a leveled product beside another site's proved one, although the codes of two keys have its units.
+    error: denied with no_seats for no reason
+  - seed: 20270013
+    class: order
+    fault: A later request is served first at a site whose feature has several codes.
+    error: served out of turn
+  - seed: 400012
+    class: order
+    fault: A job step that spans two versions counts at the newer one, so the parent serves a later request first. 1.1 does not.
+    error: served out of turn
 
 # For property tests, the seed is that of --hypothesis-seed, with the profile `soak`.
 tests/property/checkouts/test_seat_machine.py::TestSeats::runTest:
