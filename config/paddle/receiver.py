@@ -287,7 +287,7 @@ def send_keys() -> None:
                     with LOCK:
                         queue_mail(sale, customer, event)
                     due_s, outcome = None, "was replaced, so only the new key is sent"
-            except Exception as error:  # noqa: BLE001
+            except Exception as error:  # noqa: BLE001 - one bad address must not stop other mail
                 due_s, outcome = time.time() + MAIL_RETRY_S, f"is not mailed yet: {error!r}"
             with LOCK:
                 DB.execute("UPDATE mail SET due_s = ? WHERE key_hash = ?", [due_s, key_hash])
@@ -326,7 +326,7 @@ class Receiver(BaseHTTPRequestHandler):
             finally:
                 LOCK.release()
             status = 200
-        except Exception as error:  # noqa: BLE001
+        except Exception as error:  # noqa: BLE001 - every failure is logged, and Paddle retries
             event = b" ".join(re.findall(rb'"event_(?:id|type)": *"([\w.]{1,60})"', body)[:2])
             log(f"{event.decode() or 'a request'} failed: {type(error).__name__}: {error}")
         self.send_response_only(status)
