@@ -76,10 +76,6 @@ consistency --sites:
     class: order
     fault: A later request is served first at a site whose feature has several codes.
     error: served out of turn
-  - seed: 400012
-    class: order
-    fault: A job step that spans two versions counts at the newer one, so the parent serves a later request first. 1.1 does not.
-    error: served out of turn
 
 # For property tests, the seed is that of --hypothesis-seed, with the profile `soak`.
 tests/property/checkouts/test_seat_machine.py::TestSeats::runTest:

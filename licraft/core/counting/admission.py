@@ -31,7 +31,7 @@ from licraft.core.licenses.license_terms import (
     free_seats_within_limits,
     parse_terms,
 )
-from licraft.core.licenses.running_terms import COMBINATIONS_SINCE, find_newest
+from licraft.core.licenses.running_terms import COMBINATIONS_SINCE
 from licraft.core.pool.state import PoolState
 from licraft.core.prices import ProductDemand
 from licraft.core.product_version import (
@@ -39,6 +39,7 @@ from licraft.core.product_version import (
     count_too_old_versions,
     find_latest_covered,
     sum_newer_seats,
+    version_coverage_sort_key,
 )
 from licraft.core.seats.allocation_table import FeatureSeats
 from licraft.core.seats.pool_held_seats import (
@@ -242,10 +243,14 @@ def find_proved_version(state: PoolState, feature: str, terms: SeatsByTerms) -> 
 
 
 def find_step_version(state: PoolState, id: str, terms: SeatsByTerms) -> str | None:
-    """Return `QuotaClaim.step_version` for the claim `id`, if it gets these `terms`."""
-    is_step = is_step_checkout(id) and state.version >= COMBINATIONS_SINCE
-    versions = (find_latest_covered(parse_terms(key).version) for key, _ in terms)
-    return find_newest(versions) if is_step else None
+    """Return `QuotaClaim.step_version` for the claim `id`, if it gets these `terms`.
+
+    Each of them covers the version that the step needs, and its grant or proof shows the oldest.
+    """
+    if not (terms and is_step_checkout(id) and state.version >= COMBINATIONS_SINCE):
+        return None
+    versions = (parse_terms(key).version for key, _ in terms)
+    return find_latest_covered(min(versions, key=version_coverage_sort_key))
 
 
 # The replaced claim
