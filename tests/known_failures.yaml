@@ -71,6 +71,7 @@ consistency --sites:
   - seed: 87
     class: denial
     fault: A site is denied a leveled product beside another site's proved one, although the codes of two keys have its units.
+      The leveled claim counts against both keys. Release 1.1 grants it.
     error: denied with no_seats for no reason
   - seed: 20270013
     class: order
