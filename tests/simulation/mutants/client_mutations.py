@@ -112,7 +112,7 @@ def moves_unchecked(self: FeatureSeats, source: str, destination: str, count: in
 _retire = FeatureSeats.retire_excess_seats
 
 
-def retire_seats_in_use(self: FeatureSeats, available: object) -> int:
+def retire_seats_in_use(self: FeatureSeats, reclaimable: object) -> int:
     """Excess seats are retired even while they are in use, and the sums stay correct."""
     return _retire(self, list(self.allocations))
 
