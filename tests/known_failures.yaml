@@ -25,10 +25,6 @@ consistency:
     class: denial
     fault: Holders of a replaced code also block the seats that a reservation for a version leaves free.
     error: denied with limit_reached for no reason
-  - seed: 20271479
-    class: figure
-    fault: A product's units are shown as checked out after its checkin, while the license is exceeded.
-    error: wrong checked out in the API
   - seed: 20272595
     class: figure
     fault: The same as seed 34000275.
@@ -46,12 +42,20 @@ consistency:
     class: denial
     fault: A named user with two programs of a withdrawn version blocks two of that version's places.
     error: wrong cause not_licensed
+  - seed: 20270104190
+    class: denial
+    fault: A named user who has a place is denied a proof, after two others have lost their code to another vendor key.
+    error: wrong cause not_licensed
+  - seed: 20270104979
+    class: denial
+    fault: An offline seat is not extended after its code was sold again with another option, while all its seats were held.
+    error: renewal denied for no reason
+  - seed: 20270104615
+    class: figure
+    fault: The API shows one seat too few after a held unit's options were split between two named-user codes. Release 1.1 does not.
+    error: wrong available or held for the queue in the API
 
 consistency --sites:
-  - seed: 20271103
-    class: denial
-    fault: A request at a site for a version and a product waits, although the seats of two codes would do.
-    error: left waiting for no reason
   - seed: 20271537
     class: denial
     fault: A booking waits at a site, because leveled products with a proof count against both vendor keys.
@@ -77,6 +81,12 @@ consistency --sites:
     class: order
     fault: A later request is served first at a site whose feature has several codes.
     error: served out of turn
+
+simulation:
+  - seed: 20270104062
+    class: late
+    fault: After a storm of crashes, a flapping server returns to service 3 s later than the simulation allows.
+    error: no server waits
 
 # For property tests, the seed is that of --hypothesis-seed, with the profile `soak`.
 tests/property/checkouts/test_seat_machine.py::TestSeats::runTest:
