@@ -292,7 +292,7 @@ def send_keys() -> None:
             with LOCK:
                 DB.execute("UPDATE mail SET due_s = ? WHERE key_hash = ?", [due_s, key_hash])
             log(f"{event}: the key of {order} {outcome}")
-        time.sleep(0.5)
+        time.sleep(0.5)  # Polling also finds the retries that have become due.
 
 
 def check_signature(header: str, body: bytes) -> None:

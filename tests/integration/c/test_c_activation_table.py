@@ -63,7 +63,7 @@ class Handler(BaseHTTPRequestHandler):
         if customer.service == "hung":
             self.rfile.read()  # Returns when the client disconnects.
         if customer.service == "slow":
-            time.sleep(1.5)
+            time.sleep(1.5)  # It fails slowly, but too soon to count as hung.
         if customer.service in ("down", "hung", "slow"):
             return
         if customer.service == "1.0" and self.path.endswith("/renewal") and b'"host"' in body:
