@@ -1,10 +1,12 @@
 """A displaced holder takes one seat, and stays counted wherever that seat moves."""
 
+import asyncio
 from contextlib import AsyncExitStack
 from dataclasses import replace
 
 import pytest
 
+from licraft.core.log.commands import ShrinkLease
 from licraft.schema.sites import SiteLimitsBody
 from terms.oracle import Code, Need
 from terms.table import DEFAULT_GRACE, open_world
@@ -60,6 +62,25 @@ async def test_after_a_late_renewal_every_other_seat_can_be_used():
         await run(w, "basic", "basic", "pro", at=w.pool)
         assert not await w.take(Need(), "", at=w.pool)
         await w.ask_for_everything()
+
+
+async def test_a_seat_that_a_site_wants_to_return_also_moves_to_its_holders_edition():
+    async with open_world("site") as w:
+        one_pro, three_basic = replace(PRO, count=1), replace(BASIC, count=3)
+        await w.install((one_pro, BASIC))
+        await run(w, "pro")
+        await w.install((three_basic,))
+        await w.install((one_pro, three_basic), settle=False)
+        waiting = asyncio.ensure_future(w.take(Need("basic"), "", at=w.pool, count=3, wait=20))
+        site = w.home.server("lyon")
+        old = site.state.uplink.catalog.digest
+        while site.state.uplink.catalog.digest == old:
+            await asyncio.sleep(0.01)
+        # A site does this if the parent recalls seats before it has counted its holders again.
+        basic = dict.fromkeys(site.state.uplink.leases["cad"].seats, 0)
+        await site.proposer.submit(ShrinkLease({"cad": basic}))
+        assert await waiting
+        await w.ask_for_too_much()
 
 
 @pytest.mark.parametrize("link", ["up", "cut", "loses the move"])

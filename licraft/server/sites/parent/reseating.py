@@ -57,18 +57,19 @@ def reseat_holders(
             left -= taken
         return count - left
 
-    offered = keeps & admitted
+    # This includes seats that the site wants to return, but cannot while their holders run.
+    movable = holds & admitted
     for id, count in (holds - (admitted | keeps)).items():
         move(classes[id], [*list_successors(state, classes[id], sold), *on_sale], count)
     for holder, old, count, missing in displaced:
-        if old is not None and (count := min(count, offered[old.id])):
+        if old is not None and (count := min(count, movable[old.id])):
             lacks = {new: seater.count_missing_terms(holder, new) for new in on_sale}
             closer = sorted((new for new in on_sale if lacks[new] < missing), key=lacks.__getitem__)
             room.add(old, -count)
             moved = move(old, closer, count)
             room.add(old, count - moved)
-            keeps[old.id] -= moved
-            offered[old.id] -= moved
+            keeps[old.id] = max(0, keeps[old.id] - moved)
+            movable[old.id] -= moved
     report = structs.replace(report, holds=dict(+holds), keeps=dict(+keeps))
     return {classes[id]: count for id, count in (+there).items()}, report
 
