@@ -74,8 +74,8 @@ async def test_a_seat_that_a_site_wants_to_return_also_moves_to_its_holders_edit
         waiting = asyncio.ensure_future(w.take(Need("basic"), "", at=w.pool, count=3, wait=20))
         site = w.home.server("lyon")
         old = site.state.uplink.catalog.digest
-        while site.state.uplink.catalog.digest == old:
-            await asyncio.sleep(0.01)
+        w.pool.tick_s = 0.01  # How often `until` checks.
+        await w.pool.until(lambda: site.state.uplink.catalog.digest != old)
         # A site does this if the parent recalls seats before it has counted its holders again.
         basic = dict.fromkeys(site.state.uplink.leases["cad"].seats, 0)
         await site.proposer.submit(ShrinkLease({"cad": basic}))
