@@ -116,18 +116,26 @@ def fence_checkout(state: PoolState, command: FenceCheckout, events: list[Event]
         return NO_EFFECT
     if not command.lifts and len(server.moved_checkouts) >= MAX_MOVE_HISTORY // 2:
         return refused_outcome(DenialCode.OVERLOADED)  # The rest is kept for moves.
-    key = _FENCE_PREFIX + command.id
-    server.moved_checkouts.pop(key, None)  # The records stay in log order.
+    for key in _list_fence_keys(command.id, command.client):
+        server.moved_checkouts.pop(key, None)  # The records stay in log order.
+        if not command.lifts:
+            server.moved_checkouts[key] = ("", state.index)
     if not command.lifts:
-        server.moved_checkouts[key] = ("", state.index)
         events.append(command)
     return DONE
 
 
-def is_fenced(state: PoolState, id: str, server: str) -> bool:
-    """Return whether `server` has revoked a checkout whose token may still be valid."""
+def is_fenced(state: PoolState, id: str, server: str, client: str) -> bool:
+    """Return whether `server` has revoked a checkout whose token `client` may still have."""
     member = state.servers.get(server)
-    return member is not None and _FENCE_PREFIX + id in member.moved_checkouts
+    if member is None or not member.moved_checkouts:
+        return False
+    return not member.moved_checkouts.keys().isdisjoint(_list_fence_keys(id, client))
+
+
+def _list_fence_keys(id: str, client: str) -> tuple[str, str]:
+    """The first covers all clients that share the seats. The second outlasts a reuse of the ID."""
+    return _FENCE_PREFIX + id, f"{_FENCE_PREFIX}{id} {client}"
 
 
 @rule_for(ForgetMoves)

@@ -32,6 +32,7 @@ from licraft.errors import ProposalError
 from licraft.schema.checkouts import CheckoutRequest, HeartbeatResult
 from licraft.schema.license_proofs import parse_vendor_fingerprints
 from licraft.schema.problems import Problem
+from licraft.schema.public_client_ids import public_client_id
 from licraft.server.checkout.acquisition.acquire import SeatAcquirer
 from licraft.server.checkout.acquisition.admission import AdmissionController
 from licraft.server.checkout.acquisition.remote_seats import RemoteSeatBroker
@@ -178,7 +179,9 @@ class FailoverHandler:
         at = self._locate_checkout(fields)
         is_ledger_lost = at == self._server and self._lease.recovery_remaining_s() > 0
         # Tombstones can miss a revocation just before a failure, but the log has it (`Revoker`).
-        if (is_ledger_lost or owner is not None) and is_fenced(self._grants.state, fields.id, at):
+        if (is_ledger_lost or owner is not None) and is_fenced(
+            self._grants.state, fields.id, at, public_client_id(fields.client.id)
+        ):
             self._grants.tombstones.mark_permanently_ended(fields.id, fields.client)
             return HeartbeatResult(fields.id, "lost", code=DenialCode.REMOVED)
         if is_ledger_lost:

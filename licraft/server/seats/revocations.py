@@ -21,6 +21,7 @@ from licraft.core.rules.checkout_moves import is_fenced
 from licraft.core.seats.ledger import LedgerCheckout
 from licraft.errors import ProposalError
 from licraft.schema.events import LINGERING, EventKind
+from licraft.schema.public_client_ids import public_client_id
 from licraft.server.context import ServerContext
 from licraft.server.events.stream import EventStream, StoredEvent
 from licraft.server.seats.grants import GrantManager
@@ -104,7 +105,7 @@ class Revoker:
         context = self._context
         if context.state.version >= FenceCheckout.SINCE:
             try:
-                outcome = await context.proposer.submit(FenceCheckout(checkout.id, context.name))
+                outcome = await context.proposer.submit(self._make_fence(checkout))
             except ProposalError:
                 return False
             if outcome.effect is not CommandEffect.REFUSED:
@@ -124,9 +125,16 @@ class Revoker:
     def _lift_fence_of_reused_id(self, stored_event: StoredEvent) -> None:
         """Let a new checkout fail over although it has the ID of a revoked one."""
         context = self._context
-        id = stored_event.event.checkout
-        if is_fenced(context.state, id, context.name) and self._grants.ledger.get(id) is not None:
-            context.proposer.submit(FenceCheckout(id, context.name, lifts=True))
+        event = stored_event.event
+        client = event.client.id if event.client else ""
+        if is_fenced(context.state, event.checkout, context.name, client) and (
+            checkout := self._grants.ledger.get(event.checkout)
+        ):
+            context.proposer.submit(self._make_fence(checkout, lifts=True))
+
+    def _make_fence(self, checkout: LedgerCheckout, *, lifts: bool = False) -> FenceCheckout:
+        client = public_client_id(checkout.client.id)
+        return FenceCheckout(checkout.id, self._context.name, client, lifts)
 
     # -- adoptions of ended checkouts ---------------------------------------------------------
 

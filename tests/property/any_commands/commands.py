@@ -396,7 +396,7 @@ PLAUSIBLE: dict[type[core.Command], Callable[[Scene], core.Command]] = {
         step[2].product or s.product,
     ),
     core.FenceCheckout: lambda s: core.FenceCheckout(
-        s.one_of("a", "b"), s.server.name, s.one_of(False, True)
+        s.one_of("a", "b"), s.server.name, s.one_of("", "c"), s.one_of(False, True)
     ),
     core.ForgetMoves: lambda s: core.ForgetMoves(s.random.randint(0, s.state.index)),
     # The license and the clock

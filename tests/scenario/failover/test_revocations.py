@@ -198,16 +198,34 @@ async def test_seats_are_not_granted_again_until_the_revocation_is_committed():
         await waiting
 
 
-async def test_a_revoked_id_can_be_used_again_and_fails_over():
+@pytest.mark.parametrize("clients", [[ANN], [BOB], [BOB, ANN]])
+async def test_a_revoked_id_can_be_used_again_and_fails_over(clients):
     async with make_failover_pool() as pool:
         old = await fill(pool, id="render")
         assert await delete(pool, old.id) == 204
         await pool.advance(0.5)
-        again = await take(pool, ANN, id="render")
+        for client in clients[:-1]:
+            other = await take(pool, client, id="render")
+            await pool.advance(0.5)
+            await pool.checkin("gamma", other.token)
+        again = await take(pool, clients[-1], id="render")
         await pool.advance(1.0)
         pool.crash("gamma")
         await wait_until_marked_down(pool, "gamma")
         assert (await heartbeat_and_confirm(pool, "beta", again.token)).status == "adopted"
+
+
+async def test_a_checkout_stays_revoked_if_another_client_reuses_its_id():
+    async with make_failover_pool() as pool:
+        old = await fill(pool, id="render")
+        pool.crash("beta")  # It gets no tombstone.
+        assert await delete(pool, old.id) == 204
+        new = await take(pool, BOB, id="render")
+        await pool.advance(1.0)
+        pool.crash("gamma")
+        await pool.until(pool.start("beta").lease.is_valid)
+        await wait_until_marked_down(pool, "gamma")
+        await assert_only_new_holder_is_renewed(pool, "beta", old, new)
 
 
 async def test_the_pool_forgets_a_revocation_once_the_token_has_expired():

@@ -191,7 +191,7 @@ any_command: dict[type[Command], SearchStrategy[Command]] = {
         st.floats(0, 1e10),
     ),
     Adopt: st.builds(Adopt, texts, texts, integers, any_client, texts, integers, texts),
-    FenceCheckout: st.builds(FenceCheckout, texts, texts, st.booleans()),
+    FenceCheckout: st.builds(FenceCheckout, texts, texts, texts, st.booleans()),
     ForgetMoves: st.builds(ForgetMoves, integers),
     InstallLicense: st.builds(InstallLicense, any_license, st.none() | integers),
     ReportLicenseConflict: st.builds(ReportLicenseConflict, texts, integers, texts),

@@ -140,7 +140,8 @@ class Adopt(Command):
 class FenceCheckout(Command):
     """Record that `server` is revoking a checkout, which must not be adopted or restored.
 
-    `lifts` discards the record instead, because the server has a new checkout with the same ID.
+    `client` is the public ID of its holder. `lifts` says instead that the server has granted this
+    client a new checkout with the same ID. An earlier holder that is another client stays fenced.
     """
 
     SINCE: ClassVar[int] = 8
@@ -148,6 +149,7 @@ class FenceCheckout(Command):
 
     id: str
     server: str
+    client: str
     lifts: bool = False
 
 
