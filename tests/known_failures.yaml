@@ -85,7 +85,7 @@ consistency --sites:
 simulation:
   - seed: 20270104062
     class: late
-    fault: After a storm of crashes, a flapping server returns to service 3 s later than the simulation allows.
+    fault: A slow election interrupts the probes of a flapping server, so its probation starts again and ends 3 s too late.
     error: no server waits
 
 # For property tests, the seed is that of --hypothesis-seed, with the profile `soak`.
