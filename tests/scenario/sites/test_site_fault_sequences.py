@@ -166,6 +166,17 @@ async def test_a_floor_of_two_editions_is_exchanged_for_a_proof_of_two_seats(obs
         assert holder.seat.proof
 
 
+async def test_idle_seats_at_another_site_are_recalled_for_a_proof_of_two_seats():
+    async with Company({}, servers=1) as company:
+        codes = (sign(company.parent, count=2, options={"gpu": gpu}) for gpu in ("no", "yes"))
+        await install(company.parent, *codes)
+        oslo = await company.add_site("oslo", cap=2)
+        for holder in [await company.hold(oslo, options=[f"gpu={gpu}"]) for gpu in ("no", "yes")]:
+            await holder.check_in()
+        lyon = await company.add_site(cap=2)
+        assert (await company.hold(lyon, count=2, nonce="3.1", wait=10.0)).seat.proof
+
+
 @pytest.mark.parametrize(("cap", "is_announced"), [(2, True), (3, False)])
 async def test_a_floor_that_fills_the_cap_is_announced(cap, is_announced):
     async with Company({}) as company:

@@ -33,6 +33,7 @@ def plan_lease(holdings: Holdings, demand: Demand, trend: Trend, now: float) -> 
     mix = holdings.class_mix
     if demand.is_short and not demand.supports_turns:
         trend = replace(trend, floor=Counter())
+    demand = _choose_class_for_proof(mix, demand, trend, now)
     plan = _resize(holdings, demand, trend, now)
     if demand.supports_turns:
         if _is_returning_parts(holdings, plan.first):
@@ -171,7 +172,7 @@ def _regroup_for_proof(
     has_arrived = now > trend.grown_s + timeouts.ARRIVAL_S
     is_split = is_stuck and has_arrived and missing.classes != row.classes
     if is_split and now > trend.regrouped_s + timeouts.REGROUP_AGAIN_S:
-        trend = replace(trend, regrouped_s=now)
+        trend = replace(trend, regrouped_s=now, regrouped_for=row.requests[0].ticket)
     if trend.grown_s < trend.regrouped_s and now < trend.regrouped_s + timeouts.COMPLETION_S:
         if is_split:
             lower = mix.shrink_to(mix.total - row.first, row.classes, {})
@@ -179,6 +180,31 @@ def _regroup_for_proof(
         elif sum(holdings.kept.values()) > mix.total:
             plan = replace(plan, more=(), first=None)  # The parent would offer the same seats.
     return replace(plan, trend=trend)
+
+
+def _choose_class_for_proof(mix: ClassMix, demand: Demand, trend: Trend, now: float) -> Demand:
+    """Let the first request insist on one class, if regrouping has not served it.
+
+    The parent combines classes rather than recall idle seats, because a wish does not tell it that
+    one proof must cover them.
+    """
+    rows = demand.list_oldest_first()
+    if not (
+        timeouts.COMPLETION_S <= now - trend.regrouped_s <= timeouts.REGROUP_AGAIN_S
+        and rows
+        and [each.ticket for each in rows[0].requests[:1]] == [trend.regrouped_for]
+    ):
+        return demand
+    row = rows[0]
+    large = [c.id for c in mix.feature.classes if c.id in row.classes and c.licensed >= row.first]
+    if not large:
+        return demand
+    narrowed = replace(row, classes=(max(large, key=lambda id: mix.leased.get(id, 0)),))
+    by_server = {
+        server: [narrowed if each is row else each for each in its]
+        for server, its in demand.by_server.items()
+    }
+    return replace(demand, by_server=by_server)
 
 
 def _complete_floor(plan: FeaturePlan, holdings: Holdings, now: float) -> FeaturePlan:

@@ -107,6 +107,8 @@ class Trend:
     """When the site last began to ask for the classes that its floor is missing."""
     regrouped_s: float = -math.inf
     """When the site last began to exchange seats that one license proof cannot combine."""
+    regrouped_for: str = ""
+    """The ticket of the request that needed that proof."""
     before_trade: Counter[str] | None = None
     """The lease at the time of the last plan, if that asked for a trade."""
     own_seats: Mapping[str, OwnSeats] = field(default_factory=dict)
