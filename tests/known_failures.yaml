@@ -51,8 +51,8 @@ consistency:
     fault: An offline seat is not extended after its code was sold again with another option, while all its seats were held.
     error: renewal denied for no reason
   - seed: 20270104615
-    class: figure
-    fault: The API shows one seat too few after a held unit's options were split between two named-user codes. Release 1.1 does not.
+    class: denial
+    fault: A held unit blocks a seat of two named-user codes, between which its options were split. The API shows that.
     error: wrong available or held for the queue in the API
 
 consistency --sites:

@@ -101,6 +101,8 @@ class _Part:
     """The lanes in which it waits."""
     passing_lane: str = ""
     """The one of them in which it may pass other requests right now, if any."""
+    owner_lane: str = ""
+    """The lane of a reservation that covers it. An `overtake` rule does not take that away."""
 
 
 _UNLIMITED = QuotaCheckResult()
@@ -233,7 +235,7 @@ class QuotaChecker:
             if seats and key in keys:
                 part.lanes += (key,)
                 if needed <= seats - self._replicated.state.quotas.counts.get(key, 0):
-                    part.passing_lane = key
+                    part.passing_lane = part.owner_lane = key
 
     def _iter_blocks(
         self, part: _Part, order: QueueOrder, awaited: Collection[str]
@@ -257,6 +259,8 @@ class QuotaChecker:
         precedence = Precedence(order, part.passing_lane if is_stalled or part.is_step else "")
         for name, quota in part.quotas.items():
             owed = self._count_owed(part, name, precedence)
+            if is_stalled and part.overtakes and part.owner_lane:
+                owed = min(owed, self._count_owed(part, name, Precedence(order, part.owner_lane)))
             if not owed or quota.needed + owed <= quota.headroom:
                 continue
             if is_stalled:
