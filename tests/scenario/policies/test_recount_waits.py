@@ -48,17 +48,17 @@ async def test_a_request_gets_a_retryable_error_when_its_wait_is_over():
             assert expected_s <= pool.now() - began_s < expected_s + 0.2
 
 
-async def test_a_long_wait_commits_about_once_per_second():
+async def test_a_request_does_not_repeat_its_claim_during_a_recount():
     async with make_pool() as pool:
         await install_limit_during_recovery(pool)
         index = pool.log.index
         await pool.advance(10.0)
         idle_entries = pool.log.index - index
         waiting = asyncio.create_task(expect_denial(pool, "alpha", wait=15.0))
-        await pool.advance(5.0)
         index = pool.log.index
+        await pool.advance(10.0)
+        assert pool.log.index - index - idle_entries < 5
         await waiting
-        assert 5 < pool.log.index - index - idle_entries < 15
 
 
 async def test_a_waiting_request_is_sent_elsewhere_when_its_server_loses_the_quorum():

@@ -695,11 +695,15 @@ class SeatAcquirer:
         elif plan.demand is None or id in attempt.held.claimed_ids:
             return None
         else:
+            has_units = request.is_leveled and request.count > 0
+            if has_units and not attempt.held.has_seats_for(request):
+                return Retry(RetryReason.PLAN_CHANGED)
+            # A leveled claim would cost the request its seats, and a repeated one floods the log.
+            if (has_units or attempt.recount_since_s is not None) and (
+                self._quota_claimer.must_await_recount(request, plan.demand)
+            ):
+                return await self._wait_for_recount(attempt, request)
             if request.is_leveled:
-                if request.count and not attempt.held.has_seats_for(request):
-                    return Retry(RetryReason.PLAN_CHANGED)
-                if request.count and self._quota_claimer.must_await_recount(request, plan.demand):
-                    return await self._wait_for_recount(attempt, request)  # It keeps its seats.
                 attempt.held.hand_over_seats(request)
             old_ids = attempt.held.replaced_ids[id] = plan.takeover.claim_ids
             ids = [id, *old_ids]
