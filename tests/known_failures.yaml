@@ -88,6 +88,12 @@ simulation:
     fault: A slow election interrupts the probes of a flapping server, so its probation starts again and ends 3 s too late.
     error: no server waits
 
+simulation --scenario sites:
+  - seed: 20270105021
+    class: order
+    fault: A site whose feature has several codes queues only its first request until another pool waits too.
+    error: "unfair: "
+
 # For property tests, the seed is that of --hypothesis-seed, with the profile `soak`.
 tests/property/checkouts/test_seat_machine.py::TestSeats::runTest:
   - seed: 20270101
