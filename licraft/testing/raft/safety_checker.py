@@ -243,6 +243,9 @@ class RaftSafetyChecker:
             self._check_vote(server, message["term"], peer)
         elif kind == "request_vote":
             self._check_candidacy(server, message["term"])
+        elif kind == "append_entries":
+            # A server can win an election and step down before `check_new_leader` sees it.
+            self._allowed_candidates.add(server)
         elif kind == "pre_vote":
             self._rounds[server] = message["round"]
         elif kind == "timeout_now" or (
