@@ -17,7 +17,7 @@ SEEDS = range(4)
 FOUND = {
     "shared": [2170, 3135, 3150],
     "pool": [1144],
-    "named": [1028],
+    "named": [1028, 20270105253],
     "site": [1161],
     "bad link": [1177],
     "two sites": [1067],
