@@ -54,6 +54,11 @@ consistency:
     class: denial
     fault: A held unit blocks a seat of two named-user codes, between which its options were split. The API shows that.
     error: wrong available or held for the queue in the API
+  - seed: 20270107650
+    class: model
+    fault: A holder of a withdrawn edition counts toward its version, but takes no seat of the only code with that version.
+      No combination of terms is exceeded, but the model also requires a code for each holder.
+    error: granted despite terms
 
 consistency --sites:
   - seed: 20271537
