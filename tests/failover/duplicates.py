@@ -71,7 +71,7 @@ class DuplicateMonitor:
         for app in self._world.apps:
             if checkouts := {each for each in held[app.name] if each[1] != app.expired_id}:
                 if app.is_closed and app.seats:  # Its own seat counts even after the checkin.
-                    checkouts.add((app.server, app.seats[0].id))
+                    checkouts.add(_locate_own_seat(app, checkouts))
                 if len(checkouts) > 1:
                     yield app, {id for _, id in checkouts}
 
@@ -85,3 +85,14 @@ class DuplicateMonitor:
                         self._app_by_token[checkout.token] = checkout.client.app
                     held[self._app_by_token[checkout.token]].add((name, checkout.id))
         return held
+
+
+def _locate_own_seat(app, checkouts):
+    """Return the server and the ID of the seat that an application has received.
+
+    Any client of a shared seat can move it in a failover, while the others still name the failed
+    server. The new server keeps that seat for a `ttl`, because it may have further clients.
+    """
+    places = [(seat.server, seat.id) for seat in app.seats]
+    held = [place for place in places if place in checkouts]
+    return held[0] if held and app.began_with_one_seat else places[0]

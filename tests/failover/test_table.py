@@ -3,6 +3,7 @@
 `make soak` plays the whole table and the mutants.
 """
 
+import asyncio
 from functools import partial
 
 import pytest
@@ -10,7 +11,9 @@ from support.runner.mutants import Mutant, assert_killed
 
 from failover import mutants
 from failover.causes import CAUSES, find_cause, list_problems
+from failover.duplicates import LIMIT_S
 from failover.sockets import Link
+from failover.stories import Story
 from failover.table import Run, play
 from failover.variants import VARIANTS
 from failover.world import App, World
@@ -102,6 +105,33 @@ def test_a_duplicate_that_is_kept_alive_fails_the_run():
 
     mutant = Mutant("two seats", {(App, "checkout"): check_out_twice}, killed_by="duplicate")
     assert_killed(mutant, partial(check, Run("plain", "none", paths=DIRECT, rows=("woken",))))
+
+
+@pytest.mark.parametrize("mover", [0, 1])
+@pytest.mark.parametrize("has_surplus", [False, True])
+def test_a_shared_seat_that_one_client_has_moved_counts_once(mover, has_surplus, monkeypatch):
+    """Its new server keeps it after both checkins, since it may have clients yet to return."""
+
+    async def fail_over_and_check_in(story):
+        world = story.world
+        await world.install({"cad": 9, "sim": 9}, ())
+        app = world.start_app("direct", 1, is_pinned=True)
+        await app.checkout("cad", wait=30)
+        await app.clients[1 - mover]._checkout_manager.stop_heartbeats()
+        await world.kill(home := app.server)
+        await world.pool.until(lambda: app.seats[mover].server != home)
+        assert app.seats[1 - mover].server == home
+        await app.close()
+        if has_surplus:
+            app.add_client(world.list_urls("direct", 0, is_pinned=False))
+            app.surplus = await app.clients[-1].checkout("sim", wait=30)
+        await asyncio.sleep(2 * LIMIT_S)
+        assert world.pool.server(app.seats[mover].server).grants.ledger.get(app.seats[0].id)
+        return []
+
+    monkeypatch.setattr(Story, "play", fail_over_and_check_in)
+    result = play(Run("shared", "kill-follower", paths=DIRECT), 0)
+    assert len(list_problems(result)) == has_surplus
 
 
 def test_a_waiter_leaves_a_server_that_its_proxy_cannot_reach(monkeypatch):

@@ -23,6 +23,7 @@ class App:
         self.clock = ManualClock(source=world.now)
         self.clients = []
         self.seats = []
+        self.began_with_one_seat = False
         self.is_closed = False
         self.expired_id = None
         self.request_id = None
@@ -38,6 +39,7 @@ class App:
         self.seats = await self._call_all(
             lambda c: c.checkout(feature, wait=wait, grace=grace, id=self.request_id)
         )
+        self.began_with_one_seat = len({(seat.server, seat.id) for seat in self.seats}) == 1
 
     async def close(self):
         self.is_closed = True
