@@ -673,12 +673,13 @@ class SeatAcquirer:
         * Takes seats from the job's booking.
         """
         if plan.kind is GrantKind.TRY_OFFERS:
-            is_joined = request.client_request.feature in attempt.held.remote_shared_seats
-            return (
-                None
-                if is_joined
-                else await self.remote_seats.try_offers(attempt, request, plan.offers)
-            )
+            joined = attempt.held.remote_shared_seats
+            if request.client_request.feature not in joined and (
+                setback := await self.remote_seats.try_offers(attempt, request, plan.offers)
+            ):
+                return setback
+            await self._quota_claimer.wait_for_terms(joined[request.feature].checkout)
+            return None
         return await self._claim_quota_or_booked_seats(attempt, request, plan)
 
     async def _claim_quota_or_booked_seats(

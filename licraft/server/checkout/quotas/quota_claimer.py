@@ -84,6 +84,7 @@ _MAX_COUNTERS_PER_COMMAND = 5_000
 """A soft limit on the number of quota counters that one command refers to."""
 _RESCAN_INTERVAL_S = 0.5
 """The least time between the starts of two scans for missing claims, after the first."""
+_PEER_CLAIM_TIMEOUT_S = 2.0
 _NO_CLAIM = QuotaClaim((), "", 0)
 
 
@@ -264,6 +265,16 @@ class QuotaClaimer:
     async def catch_up(self) -> None:
         """Wait until this server has applied all claims and releases that are already committed."""
         await wait_for_outcome(self._submit(EndClaims(self._context.name, ())))
+
+    async def wait_for_terms(self, seat: LedgerCheckout) -> None:
+        """Wait until this server knows the code of a seat that a peer may just have granted.
+
+        The claim decides which options the response shows, and the peer can apply it earlier.
+        """
+        if seat.feature in self._license_manager.terms.different_options:
+            await self._context.wait_until(
+                lambda: seat.id in self._state.quotas.claims, _PEER_CLAIM_TIMEOUT_S
+            )
 
     def is_releasing_product(self, ids: Iterable[str]) -> bool:
         """Return whether these checkouts hold a cap or a charge that is worth waiting for.
