@@ -177,7 +177,9 @@ def _update_site_claims(state: PoolState, name: str, sales: _Sales) -> None:
     ]
     for use in site.products:
         units = state.table.features.get(use.feature)
-        if site.leases or (units and units.is_unlimited):  # Uncounted units need no lease.
+        # Uncounted units need no lease, and nor does a product that costs none.
+        is_free = state.version >= COMBINATIONS_SINCE and not use.units
+        if site.leases or is_free or (units and units.is_unlimited):
             product = ProductClaim(use.product, use.seats, use.terms)
             claims.append(QuotaClaim(("",), use.feature, 0, product=product))
     ids = (site_lease_id(name, "", f"holders {number}") for number in count_from())
