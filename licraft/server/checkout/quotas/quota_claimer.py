@@ -36,7 +36,7 @@ from licraft.core.counting.admission import (
 from licraft.core.counting.proposed_claim import ProposedClaim
 from licraft.core.counting.supply import limit_to_terms
 from licraft.core.licenses import editions
-from licraft.core.licenses.license_terms import count_choosable_seats
+from licraft.core.licenses.license_terms import COUNTS_TERMS_SINCE, count_choosable_seats
 from licraft.core.log.commands import ClaimQuota, Command, EndClaims, RenameClaim
 from licraft.core.log.events import CheckoutMoved
 from licraft.core.pool.state import PoolState, ServerStatus
@@ -271,7 +271,8 @@ class QuotaClaimer:
 
         The claim decides which options the response shows, and the peer can apply it earlier.
         """
-        if seat.feature in self._license_manager.terms.different_options:
+        has_claim = self._state.version >= COUNTS_TERMS_SINCE and not is_step_checkout(seat.id)
+        if has_claim and seat.feature in self._license_manager.terms.different_options:
             await self._context.wait_until(
                 lambda: seat.id in self._state.quotas.claims, _PEER_CLAIM_TIMEOUT_S
             )
