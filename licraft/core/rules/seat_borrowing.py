@@ -36,6 +36,8 @@ from licraft.core.seat_distribution import MAX_SEATS, split_seats_evenly
 from licraft.core.seats.allocation_table import FeatureSeats, PendingBorrow
 from licraft.core.seats.borrow_types import BorrowReason, BorrowSource, LendLevel
 
+_IDLE_ENDS_SPLIT_SINCE = 8
+
 
 @rule_for(Borrow)
 def open_borrow(state: PoolState, command: Borrow, events: list[Event]) -> CommandOutcome:
@@ -104,6 +106,9 @@ def release_seats(state: PoolState, command: Release, events: list[Event]) -> Co
     elif command.idle and state.version >= idle_seats.SINCE:
         count = min(count, idle_seats.count_returnable_seats(seats, command.server))
         reason = "idle"
+        if state.version >= _IDLE_ENDS_SPLIT_SINCE and seats.target is None and not seats.limits:
+            # An unfinished split with a new server would hand the idle seats straight back.
+            seats.set_target_distribution(None)
     else:  # The server is stopping, draining or leaving.
         reason = "out_of_service"
         server_absence.begin_absence(state, seats)
