@@ -54,6 +54,10 @@ consistency:
     class: denial
     fault: A held unit blocks a seat of two named-user codes, between which its options were split. The API shows that.
     error: wrong available or held for the queue in the API
+  - seed: 20270108785
+    class: denial
+    fault: Holders of a replaced code block both the code with their edition and the code with their version, which a proof needs.
+    error: denied with no_seats for no reason
   - seed: 20270107650
     class: model
     fault: A holder of a withdrawn edition counts toward its version, but takes no seat of the only code with that version.
@@ -82,6 +86,18 @@ consistency --sites:
     fault: A site is denied a leveled product beside another site's proved one, although the codes of two keys have its units.
       The leveled claim counts against both keys. Release 1.1 grants it.
     error: denied with no_seats for no reason
+  - seed: 20270105078
+    class: denial
+    fault: A site's request waits although the codes of two vendor keys have its units, beside an offline seat at the parent.
+    error: left waiting for no reason
+  - seed: 20270105898
+    class: denial
+    fault: A running seat at a site is denied another version while the parent has no free seat.
+    error: denied with no_seats for no reason
+  - seed: 20270106203
+    class: denial
+    fault: A site does not extend an offline seat just after seats were retired, although a checkin at the parent has made room.
+    error: renewal denied for no reason
   - seed: 20270013
     class: order
     fault: A later request is served first at a site whose feature has several codes.
