@@ -136,11 +136,19 @@ class Server:
         future = self.world.loop.create_future()
         # The requester may be gone, in which case nobody reads the result.
         future.add_done_callback(lambda done: done.cancelled() or done.exception())
-        self.world.loop.call_later(self.world.delay_s, self.arrive, self.keeper, command, future)
+        # The server may propose the same file by itself, having found it on its disk.
+        call = self.call if self.call and self.call.task is asyncio.current_task() else None
+        self.world.loop.call_later(
+            self.world.delay_s, self.arrive, self.keeper, command, call, future
+        )
         return future
 
     def arrive(
-        self, keeper: LicenseManager, command: Command, future: asyncio.Future[CommandOutcome]
+        self,
+        keeper: LicenseManager,
+        command: Command,
+        call: Call | None,
+        future: asyncio.Future[CommandOutcome],
     ):
         """Append a command to the log, if its server is still running and connected."""
         if keeper is not self.keeper or not self.running:
@@ -149,9 +157,9 @@ class Server:
         elif self.lossy and not future.done():
             future.set_exception(NotExecuted("this server has come back"))
         elif not self.connected:
-            self.world.loop.call_later(TURN_S, self.arrive, keeper, command, future)
+            self.world.loop.call_later(TURN_S, self.arrive, keeper, command, call, future)
         else:
-            outcome = self.world.commit(self, command)
+            outcome = self.world.commit(self, command, call)
             if not future.done():
                 future.set_result(outcome)
 
@@ -216,7 +224,7 @@ class LicenseMachine(RuleBasedStateMachine):
                 server.follow()
         return outcome
 
-    def commit(self, server: Server, command: Command) -> CommandOutcome:
+    def commit(self, server: Server, command: Command, call: Call | None) -> CommandOutcome:
         """Commit a license manager's proposal, and check the outcome against the oracle."""
         plain = unwrap_audited(command)
         if isinstance(plain, ReportLicenseConflict):
@@ -224,7 +232,7 @@ class LicenseMachine(RuleBasedStateMachine):
             return self.put(command, server.name)
         assert isinstance(plain, InstallLicense)
         assert plain.base is not None
-        text, call = plain.license.text, server.call
+        text = plain.license.text
         base = self.oracle.history.get(plain.base, NOTHING)
         file, by_call = self.meant(plain.license, base, call)
         before = self.oracle.current
