@@ -414,11 +414,11 @@ async def test_random_routing_hangs_and_lost_responses(seed, tcp):
 
 
 @pytest.mark.soak
-@pytest.mark.parametrize("seed", range(2, 60))
+@pytest.mark.parametrize("seed", [*range(2, 60), 188])
 async def test_random_routing_hangs_and_lost_responses_with_many_seeds(seed):
     # A known fault: a seat is freed while a retry takes over its queue position.
-    is_overtaken = seed == 15
-    with pytest.raises(AssertionError, match="'f', 'e'") if is_overtaken else nullcontext():
+    is_overtaken = seed == 188
+    with pytest.raises(AssertionError, match="'e', 'd'") if is_overtaken else nullcontext():
         await run_with_random_faults(seed, tcp=seed % 2)
 
 
