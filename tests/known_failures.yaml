@@ -127,3 +127,8 @@ tests/property/checkouts/test_waiting_machine.py::TestOrder::runTest:
     fault: Seats for several requests return at once. All of them are served, but their servers grant in parallel,
       so a later one can be first by a fraction of a second.
     error: = turn(WaitingClient(
+  - seed: 20270105000
+    class: order
+    fault: A server restarts at once, and its requests return in any order. A later one gets a seat that was collected
+      for the first request, which is still on its way to another server.
+    error: = turn(WaitingClient(
