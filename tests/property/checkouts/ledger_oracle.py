@@ -41,7 +41,8 @@ class Disk:
     rows: dict[str, Row]
     moved_index: int
     earliest_until_s: float
-    """A process's first file counts the checkouts that it starts with as renewed at that moment."""
+    """A process's first file counts the checkouts in its first batch as renewed at that moment."""
+    first_batch: set[str]
     orderly: bool = False
 
 
@@ -137,6 +138,8 @@ class LedgerOracle:
         if self.follows and self.disk is not None:
             self.disk.rows = {
                 id: replace(row, until_s=max(row.until_s, self.disk.earliest_until_s))
+                if id in self.disk.first_batch
+                else row
                 for id, row in {**self.aside, **self.rows}.items()
             }
             self.disk.moved_index = self.moved_index
@@ -170,11 +173,11 @@ class LedgerOracle:
         self.has_had_file = known
         return known
 
-    def follow(self, now_s: float, incarnation: int, boot: str):
+    def follow(self, now_s: float, incarnation: int, boot: str, first_batch: set[str]):
         """Write changes to disk from now on, unless the last attempt was too recent."""
         if not self.follows and now_s >= self.begins_s:
             self.follows, self.begins_s = True, now_s + RETRY_S
             earliest_until_s = 0.0 if self.has_had_file else now_s + self.ttl_s
             self.has_had_file = True
-            self.disk = Disk(incarnation, boot, {}, 0, earliest_until_s)
+            self.disk = Disk(incarnation, boot, {}, 0, earliest_until_s, first_batch)
             self.write()

@@ -110,9 +110,11 @@ class LedgerMachine(RuleBasedStateMachine):
         return False
 
     def follow(self) -> None:
+        first_batch = next(filter(None, self.grants.ledger.iter_batches()), ())
         for _ in range(STEPS):
             self.grants.maintain_ledger_file()
-        self.oracle.follow(self.now_s, self.incarnation, f"boot-{self.boot}")
+        ids = {checkout.id for checkout in first_batch}
+        self.oracle.follow(self.now_s, self.incarnation, f"boot-{self.boot}", ids)
 
     def queue(self, feature: str) -> FeatureQueue:
         return self.grants.queue(feature)
@@ -456,6 +458,21 @@ TestLedger = LedgerMachine.TestCase
 TestLedger.settings = examples(2)
 TestMixedPoolLedger = MixedPoolLedgerMachine.TestCase
 TestMixedPoolLedger.settings = examples(0.5)
+
+
+def test_a_checkout_that_is_copied_to_a_new_file_later_keeps_its_own_deadline():
+    machine = LedgerMachine()
+    try:
+        machine.forget()
+        machine.restart(written=False, end="killed")
+        machine.wait("A", "cad", 1, ClientIdentity("ann", "ann", "ws1", 1, "cad"), other="B")
+        machine.time_passes(0.24, sweeps=False)
+        machine.recovered()
+        machine.restart(written=False, end="killed")
+        machine.they_agree()
+        assert len({checkout.heard_s for checkout in machine.grants.ledger}) == 2
+    finally:
+        machine.teardown()
 
 
 def test_a_canceled_request_does_not_hold_up_a_later_one():
