@@ -186,11 +186,12 @@ def _choose_class_for_proof(mix: ClassMix, demand: Demand, trend: Trend, now: fl
     """Let the first request insist on one class, if regrouping has not served it.
 
     The parent combines classes rather than recall idle seats, because a wish does not tell it that
-    one proof must cover them.
+    one proof must cover them. The site insists only briefly, because it cannot know whether the
+    other seats of that class are idle, or whether those of another class will be free first.
     """
     rows = demand.list_oldest_first()
     if not (
-        timeouts.COMPLETION_S <= now - trend.regrouped_s <= timeouts.REGROUP_AGAIN_S
+        timeouts.COMPLETION_S <= now - trend.regrouped_s <= 2 * timeouts.COMPLETION_S
         and rows
         and [each.ticket for each in rows[0].requests[:1]] == [trend.regrouped_for]
     ):
