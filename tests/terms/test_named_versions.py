@@ -4,9 +4,10 @@ import asyncio
 from dataclasses import replace
 
 import pytest
-from support.virtual.named_users import request_for
+from support.virtual.named_users import install, request_for, sign
 
 from licraft.schema.checkouts import Authorization
+from licraft.testing import InProcessPool
 from terms.oracle import Code, Need
 from terms.table import HOLDINGS, open_world
 
@@ -71,6 +72,25 @@ async def test_a_user_whose_class_has_shrunk_counts_until_its_old_programs_have_
             await w.leave(use)
         await w.install((PRO, OLD_PRO, BASIC, Code(1)))
         assert await w.take(Need(version=2), "bob")
+
+
+@pytest.mark.parametrize("proof", [{}, {"nonce": "3.1"}], ids=["plain", "proved"])
+async def test_a_program_with_further_options_is_not_taken_for_hers(proof):
+    async with InProcessPool(1) as pool:
+
+        def sign_places(count, version, **options):
+            return sign(pool, uncounted=True, named_users=count, version=version, **options)
+
+        async def take(user, **terms):
+            return (await pool.checkout("alpha", request_for(user, version="2", **terms)))[1]
+
+        pro = sign_places(2, "2", options={"edition": "pro"})
+        await install(pool, sign_places(1, "2"), pro)
+        ann = await take("ann")
+        assert isinstance(await take("bob", options=["edition=pro"], **proof), Authorization)
+        await pool.checkin("alpha", ann.token)
+        await install(pool, sign_places(1, "1"), pro)
+        assert isinstance(await take("cy", options=["edition=pro"]), Authorization)
 
 
 async def test_she_can_take_the_place_that_her_program_blocks():

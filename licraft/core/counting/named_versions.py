@@ -12,7 +12,6 @@ from licraft.core.counting import named_combinations
 from licraft.core.licenses import named_places
 from licraft.core.licenses.license_terms import parse_terms
 from licraft.core.licenses.named_users import PlaceRequest
-from licraft.core.licenses.running_terms import COMBINATIONS_SINCE
 from licraft.core.pool.state import PoolState
 from licraft.core.product_version import version_coverage_sort_key as reach
 from licraft.core.seats.quota import QuotaClaim
@@ -50,16 +49,15 @@ def _has_newer_place(state: PoolState, request: PlaceRequest, older: str) -> boo
     used = set[str]().union(*lost)
 
     def includes_used(options: str) -> bool:
-        if state.version < COMBINATIONS_SINCE:
-            return options in used
-        # A proof can move a claim to a code with further options.
         own = set(state.editions.of(options))
         return any(own.issuperset(state.editions.of(each)) for each in used)
 
     def may_be_theirs(claim: QuotaClaim) -> bool:  # Claims do not name their users.
         options = {parse_terms(key).options for key, _ in claim.terms + claim.withdrawn}
         is_old = claim.downgrades != names.downgrades
-        return not options <= sold or (is_old and any(map(includes_used, options)))
+        # A move to a code with further options leaves no trace in `withdrawn`.
+        may_have_moved = claim.has_changed_options and any(map(includes_used, options))
+        return not options <= sold or (is_old and (may_have_moved or not options.isdisjoint(used)))
 
     running = sum(
         _is_any_newer([claim.version], older) and may_be_theirs(claim)

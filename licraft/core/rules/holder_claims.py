@@ -35,7 +35,7 @@ from licraft.core.licenses.license import CodeStatus, LicenseCode, license_code_
 from licraft.core.licenses.license_terms import SeatsByTerms, parse_terms
 from licraft.core.licenses.running_terms import COMBINATIONS_SINCE
 from licraft.core.pool.state import PoolState
-from licraft.core.prices import ProductClaim
+from licraft.core.prices import ProductClaim, ProductUse
 from licraft.core.rules import site_holders
 from licraft.core.rules.lease_records import move_leased_seats, remove_lease
 from licraft.core.seats.quota import COVERS_HOLDERS_SINCE, QuotaClaim
@@ -89,8 +89,13 @@ def follow_license(state: PoolState) -> None:
 
 def remember_move(state: PoolState, id: str, old_terms: SeatsByTerms) -> None:
     """Record that the claim `id` has just left `old_terms` while its holders run."""
+    claim = state.quotas.claims[id]
+    if old_terms and state.version >= COMBINATIONS_SINCE and claim.feature in state.named_users:
+        old, new = ({parse_terms(key).options for key, _ in t} for t in (old_terms, claim.terms))
+        if old != new:
+            state.quotas.replace_claim(id, replace(claim, has_changed_options=True))
     if old_terms and state.version >= COVERS_HOLDERS_SINCE:
-        withdrawn = Counter(dict(state.quotas.claims[id].withdrawn)) | Counter(dict(old_terms))
+        withdrawn = Counter(dict(claim.withdrawn)) | Counter(dict(old_terms))
         _update_claim(state, id, tuple(withdrawn.items()), _Sales(state))
 
 
@@ -178,8 +183,7 @@ def _update_site_claims(state: PoolState, name: str, sales: _Sales) -> None:
     for use in site.products:
         units = state.table.features.get(use.feature)
         # Uncounted units need no lease, and nor does a product that costs none.
-        is_free = state.version >= COMBINATIONS_SINCE and not use.units
-        if site.leases or is_free or (units and units.is_unlimited):
+        if site.leases or (units and units.is_unlimited) or _is_free(state, site, use):
             product = ProductClaim(use.product, use.seats, use.terms)
             claims.append(QuotaClaim(("",), use.feature, 0, product=product))
     ids = (site_lease_id(name, "", f"holders {number}") for number in count_from())
@@ -187,6 +191,15 @@ def _update_site_claims(state: PoolState, name: str, sales: _Sales) -> None:
         state.quotas.replace_claim(id, claim)
     while (id := next(ids)) in state.quotas.claims:
         state.quotas.remove_claim(id)
+
+
+def _is_free(state: PoolState, site: Site, use: ProductUse) -> bool:
+    """Return whether a site's copies of a product cost no units, even through a leveled group."""
+    if state.version < COMBINATIONS_SINCE or use.units:
+        return False
+    prices = (code.price for code in state.license.codes if code.feature == use.product)
+    is_leveled = any(price and price.level for price in prices)
+    return not (is_leveled and any(u.units for u in site.products if u.feature == use.feature))
 
 
 def _claim_dropped_terms(

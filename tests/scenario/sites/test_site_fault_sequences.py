@@ -177,6 +177,39 @@ async def test_idle_seats_at_another_site_are_recalled_for_a_proof_of_two_seats(
         assert (await company.hold(lyon, count=2, nonce="3.1", wait=10.0)).seat.proof
 
 
+@pytest.mark.parametrize("freed", ["no", "yes"])
+async def test_a_proof_of_two_seats_gets_whichever_code_is_free_first(freed):
+    async with Company({}, servers=1) as company:
+        parent = company.parent
+        await install(parent, *(sign(parent, count=2, options={"gpu": g}) for g in ("no", "yes")))
+        busy = {gpu: await company.hold(parent, options=[f"gpu={gpu}"]) for gpu in ("no", "yes")}
+        lyon = await company.add_site()
+        for holder in [await company.hold(lyon, options=[f"gpu={gpu}"], wait=10.0) for gpu in busy]:
+            await holder.check_in()
+        request = asyncio.ensure_future(company.hold(lyon, count=2, nonce="3.1", wait=10.0))
+        await parent.advance(4)
+        await busy[freed].check_in()
+        assert (await request).seat.proof
+
+
+async def test_a_leveled_product_does_not_count_toward_a_new_cap_after_its_sites_lease():
+    async with Company({}, servers=1) as company:
+        parent = company.parent
+        price = {"price": 5, "level": "user"}
+        units = sign(parent, count=20)
+        post = sign(parent, feature="post", paid_with="cad", price=8, level="user")
+        await install(parent, units, post, sign(parent, feature="mesh", paid_with="cad", **price))
+        lyon = await company.add_site()
+        for feature in ("post", "mesh"):
+            await company.hold(lyon, feature=feature, wait=10.0)
+        await parent.advance(60)
+        lyon.parent_link.is_cut = True
+        await parent.advance(400)
+        capped = sign(parent, feature="mesh", paid_with="cad", count=1, **price)
+        await install(parent, units, post, capped)
+        assert (await company.hold(parent, user="bob", feature="mesh", wait=10.0)).is_valid
+
+
 @pytest.mark.parametrize(("cap", "is_announced"), [(2, True), (3, False)])
 async def test_a_floor_that_fills_the_cap_is_announced(cap, is_announced):
     async with Company({}) as company:
