@@ -211,7 +211,14 @@ class CombinationRoom:
         found = []
         for holder, count in self._holders.items():
             runs, is_displaced = self._list_runs(holder), holder in self._displaced
-            changed, renewals = self._find_renewals(holder[0].options)
+            seat = holder[0].options
+            if (unseated := min(count, -free[seat])) > 0:  # A renewal can have shrunk since a move.
+                whole = self._list_runs(holder, has_seat=False)
+                if whole != runs:
+                    free[seat] += unseated
+                    count -= unseated
+                    found.append((whole, unseated, True))
+            changed, renewals = self._find_renewals(seat)
             for renewal in renewals:  # Its code is gone, but it has not moved yet.
                 if (seated := min(count, free[renewal])) > 0:
                     free[renewal] -= seated
@@ -220,13 +227,16 @@ class CombinationRoom:
             found.append((runs, count, is_displaced))
         return found
 
-    def _list_runs(self, holder: Holder) -> list[tuple[_Options, int]]:
-        """Return the options on sale and the version of each of a holder's terms."""
+    def _list_runs(self, holder: Holder, *, has_seat: bool = True) -> list[tuple[_Options, int]]:
+        """Return the options on sale and the version of each of a holder's terms.
+
+        The exception applies only if the holder `has_seat` under its first terms.
+        """
         runs = []
         for terms in holder:
             options = self._options_of(terms.options)
             changed, renewals = self._find_renewals(terms.options)
-            if holder[0].options in renewals:
+            if has_seat and holder[0].options in renewals:
                 options -= changed
             runs.append((options, self._sold.find_position(terms.version)))
         return runs
@@ -252,7 +262,13 @@ class CombinationRoom:
             changed -= self._options_of(after) - self._options_of(before)
         if not changed:
             return changed, []
-        alike = [each for each in new if not options.isdisjoint(self._editions.of(each))]
+        # A code that differs from an older one only in its server options continues that one.
+        older = {self._editions.of(each) for each in sold if each not in new}
+        alike = [
+            each
+            for each in new
+            if (its := self._editions.of(each)) not in older and not options.isdisjoint(its)
+        ]
         return changed, history.list_named_renewals(self._feature, old, sold) or alike
 
 

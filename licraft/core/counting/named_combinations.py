@@ -26,11 +26,18 @@ def record_unplaced(state: PoolState, feature: str) -> None:
         return
     room = CombinationRoom(feature, _list_sold(names.classes), {}, state.editions)
     found = {}
-    for classes, used in dict.fromkeys((user.classes, user.used) for user in names.users.values()):
+    users = dict.fromkeys((user.classes, user.used) for user in names.users.values())
+    for classes, used in users:
         own = _describe(names.classes[each] for each in classes) or (RunningTerms(""),)
         for place in used:
             if all(room.count_missing_terms(_describe([place]), seat) for seat in own):
                 found[place.unproved] = True
+    # A renewal's place is not enough if a user who ran that renewal has lost its own.
+    contested = {place.options for place in found}
+    for classes, used in users:
+        held = {names.classes[each].options for each in classes}
+        if not held.isdisjoint(contested):
+            found |= {place.unproved: True for place in used if place.options not in held}
     names.unplaced = tuple(found)
 
 

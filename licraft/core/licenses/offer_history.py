@@ -25,7 +25,7 @@ class Offer:
     """The valid codes of one feature that have the same options, or make up one price."""
 
     seats: int | None
-    """None for a price without a cap."""
+    """None for a price without a cap. For named users, their places (from state version 8)."""
     version: str = ""
     order: int = 0
     """`version` and `order` are recorded only for prices."""

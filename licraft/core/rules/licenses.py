@@ -199,12 +199,16 @@ def _list_offers(state: PoolState) -> dict[str, Offer]:
         replaced = tuple(id for code in codes for id in code.replaces or ())
         return replace(offer, ids=tuple(code.id for code in codes), replaces=replaced)
 
+    def count_sold(code: LicenseCode) -> int:
+        has_places = state.version >= COMBINATIONS_SINCE and code.named_users
+        return has_places or code.count
+
     # A site's counts are those of its lease, whose growth says nothing about a renewal.
     is_leased = state.uplink is not None and state.version >= COMBINATIONS_SINCE
     last_gap = 0 if state.version >= COMBINATIONS_SINCE else None
     offers = {}
     for key, own in seats.items():
-        count = 1 if is_leased else sum(code.count for code in own)
+        count = 1 if is_leased else sum(map(count_sold, own))
         offers[key] = name_codes(Offer(count, last_gap=last_gap), own)
     for product, codes in prices.items():
         by_price: dict[str, list[LicenseCode]] = {}
