@@ -101,10 +101,13 @@ def count_feature(state, feature, stranded=0):
 def _has_displaced_holder(state, feature):
     """Return whether the codes differ in their options, and a holder has no seat with its own."""
     codes = state.seat_codes(feature)
-    claims = [each.claim for each in state.holdings_of(feature) if not each.claim.price]
+    held = [each for each in state.holdings_of(feature) if not each.claim.price]
+    claims = [each.claim for each in held]
     sold_options = {(code.edition, code.support) for code in codes}
     if len(sold_options) < 2:
         return False
+    if any(each.claim.prover and each.heirs for each in held):
+        return True  # Its proof has moved it to other options, even if its own are sold again.
     for options in {(claim.edition, claim.support) for claim in claims} - {("", "")}:
         alike = [claim for claim in claims if (claim.edition, claim.support) == options]
         own = [code for code in codes if (code.edition, code.support) == options]

@@ -16,12 +16,13 @@ from consistency.generator import Configuration
 from consistency.run import Run
 from consistency.seeds import FIRST_HISTORY_SEED, generate
 from consistency.vocabulary import RESELLER, VENDOR, Code
+from licraft.core import state_version
 from licraft.core.counting import named_versions
 from licraft.core.licenses import named_places
 from licraft.core.licenses.editions import Editions
 from licraft.core.licenses.offer_history import OfferHistory
 from licraft.core.rules import bookings, holder_claims, job_steps
-from licraft.core.seats.quota import QuotaState
+from licraft.core.seats.quota import COVERS_HOLDERS_SINCE, QuotaState
 from licraft.server.checkout.eligibility.pricing import Pricing
 from licraft.server.checkout.offline_tickets import TicketIssuer
 from licraft.server.checkout.quotas.shared_claims import SharedClaims
@@ -234,7 +235,9 @@ CASES = {
 
 @pytest.mark.mutant
 @pytest.mark.parametrize("rule", CASES)
-def test_a_trace_fails_without_each_rule(rule):
+def test_a_trace_fails_without_each_rule(rule, monkeypatch):
+    if rule == "a place keeps its key":  # In later state versions, the rule of combinations does.
+        monkeypatch.setattr(state_version, "LATEST_STATE_VERSION", COVERS_HOLDERS_SINCE)
     (owner, name, replacement), *operations = CASES[rule]
     mutant = Mutant(rule, {(owner, name): replacement}, killed_by="despite|no reason|wrong price")
     assert_killed(mutant, lambda: HistoryRun(Configuration(0, 1, tuple(operations))).play())
