@@ -184,10 +184,10 @@ CLIENT_MUTANTS = [
     Mutation(
         "the client counts a renewal from its answer",
         {(SeatValidity, "after_renewal"): renewal_timed_from_response},
-        80,
+        200,
         UNHEARD,
         scenario=a_late_renewal_gives_no_more_time,
-        first_seed=7,
+        first_seed=124,
     ),
     Mutation(
         "the client counts a grant from its answer",
