@@ -88,4 +88,4 @@ def test_every_row_with_a_goal_runs_without_a_denial_and_has_a_control():
 def test_every_row_against_another_build_runs_without_a_denial_and_has_a_control():
     results = checkout_kinds.compare_builds(Path(licraft.__file__).parents[1], seconds=0.2, runs=1)
     assert {(load.refused, load.errors) for (load,) in results.values()} == {(0, 0)}
-    assert ["control" in row[3] for row in checkout_kinds.format_rows(results)] == 4 * [True]
+    assert ["control" in row[3] for row in checkout_kinds.format_rows(results)] == 5 * [True]

@@ -3,6 +3,7 @@
 The workstation's `ssh.exe` is a stand-in, which relays its arguments and streams to Linux.
 """
 
+import fcntl
 import io
 import json
 import os
@@ -180,7 +181,9 @@ class WindowsWorkstation(WinePrefix):
         target = ["--python-platform=x86_64-pc-windows-msvc", "--python-version=3.12"]
         target += ["--target", packages, "--constraint", ROOT / ".ci/constraints.txt"]
         self._prepare(uv, "pip", "install", *target, "--requirement", ROOT / "setup.cfg", "pip")
-        self._prepare(uv, "build", "--out-dir=dist", ROOT)
+        with (ROOT / "setup.cfg").open() as lock:  # Builds share a directory in the source tree.
+            fcntl.flock(lock, fcntl.LOCK_EX)
+            self._prepare(uv, "build", "--out-dir=dist", ROOT)
         (packages / "sitecustomize.py").write_text(_SITE_CUSTOMIZATION)
         wheel = Path(shutil.copy(next(self._place.glob("dist/*.whl")), self.home))
         pip = ["-m", "pip", "install", "--no-index", "--no-deps", "--no-compile", wheel.name]
