@@ -8,7 +8,6 @@ from urllib.parse import quote
 import pytest
 
 expect = pytest.importorskip("playwright.sync_api").expect
-pytest.importorskip("sphinx")
 pytestmark = pytest.mark.gate
 
 DOCS = Path(__file__).resolve().parents[2] / "docs"
@@ -39,6 +38,7 @@ PAGES = {
 
 
 def test_the_right_page_is_among_the_first_three_results(browser, tmp_path):
+    pytest.importorskip("sphinx")
     subprocess.run([sys.executable, "-m", "sphinx", "-q", DOCS, tmp_path], check=True)
     missed = {}
     with browser.new_page() as page:
