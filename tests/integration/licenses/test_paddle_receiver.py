@@ -98,7 +98,7 @@ def build_histories():
     """Return each history's events, and the sales that it must leave."""
 
     def key(last_day, machines=1, product="cad"):
-        return product, machines, last_day and format_day(last_day)
+        return product, machines, None if last_day is None else format_day(last_day)
 
     def once(product="cad", quantity=1, **options):
         return item(product, quantity, is_recurring=False, **options)
@@ -171,6 +171,17 @@ def build_histories():
         "resumed": ([*paused, subscription("resumed", -3, (-40, 10))], key(10)),
         "canceled": ([*renewed, subscription("canceled", -1, status="canceled")], ENDED),
         "earlier subscriber": ([adjustment("txn_1", -10), renewed[-1]], key(21)),
+        "earlier subscriber past due": (
+            [
+                subscription("past_due", 0, (0, 30), "past_due"),
+                subscription("updated", 0, (0, 30), "past_due"),
+            ],
+            key(0),
+        ),
+        "earlier subscriber past due twice": (
+            [overdue[-1], subscription("updated", 0, (0, 30), "past_due")],
+            ENDED,
+        ),
     }
     purchases = {
         "bought": ([payment("txn_1", -9, items=[once(quantity=2), once()])], key(None, 3)),
