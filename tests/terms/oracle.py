@@ -6,7 +6,7 @@ It counts each combination of edition, support year, version, vendor key and pri
 from collections import Counter
 from dataclasses import dataclass, replace
 from functools import cache
-from itertools import pairwise, product
+from itertools import combinations, pairwise, product
 from math import inf
 
 OPTIONS = "edition", "support"
@@ -143,6 +143,35 @@ def count_excused(codes, history, uses, limit):
     return max(0, min(free, count_held(renewed, "cad", limit)))
 
 
+def has_seat_for_each(codes, history, uses):
+    """Return whether all holders fit into the codes at once, each with all that it runs.
+
+    Only a seat of a holder's own renewal may be missing an option. `count_excused` overlooks that
+    the holders who fill a renewal may fit elsewhere.
+    """
+    codes = [code for code in codes if code.feature == "cad"]
+    if any(use.feature != "cad" or use.is_booking or use.job for use in uses):
+        return False
+
+    def fits(use, code):
+        limits = {name: Need(**{name: value}) for name, value in use.runs.options}
+        since = history[use.since :]
+        excused = (n for n in limits if code in _list_renewals(codes, since, use, limits[n]))
+        return replace(use.runs, **dict.fromkeys(excused, "")).is_within(code)
+
+    choices = []
+    for seat in {use.seat for use in uses}:
+        own = [use for use in uses if use.seat == seat]
+        fitting = {code for code in codes if all(fits(use, code) for use in own)}
+        choices += [fitting] * max(use.units for use in own)
+    groups = (set(group) for size in range(len(codes) + 1) for group in combinations(codes, size))
+    # Hall's theorem: no group of codes may have fewer seats than holders who depend on it.
+    return all(
+        sum(each <= group for each in choices) <= sum(code.count for code in group)
+        for group in groups
+    )
+
+
 def _list_renewals(codes, history, use, limit):
     """Return the codes that have renewed a holder's own without one of the options of `limit`."""
     found = set()
@@ -185,6 +214,10 @@ def find_excess(codes, before, after, new, *, continues=False, history=()):
                 continue  # Every seat has that version, so only a further seat can exceed it.
             if held <= max(sold, count_held(before, feature, limit)) or (continues and not sold):
                 continue
-            if feature != "cad" or held - count_excused(codes, history, after, limit) > sold:
+            is_excused = feature == "cad" and (
+                held - count_excused(codes, history, after, limit) <= sold
+                or has_seat_for_each(codes, history, after)
+            )
+            if not is_excused:
                 return f"{held} {feature} with {limit} are held, and {sold} are sold"
     return ""

@@ -9,6 +9,7 @@ from licraft.core.counting import admission, named_combinations
 from licraft.core.counting.combinations import CombinationRoom
 from licraft.core.rules import quota, site_holders
 from terms import hostile, ordinary
+from terms.oracle import Code, Need, Use, find_excess
 from terms.suite import sample_names
 
 pytestmark = pytest.mark.gate
@@ -67,6 +68,22 @@ def test_no_grant_in_a_random_history_exceeds_what_is_sold(kind):
     seeds = {*SEEDS, *FOUND.get(kind, ()), *(cell.seed for _, cell in RULES if cell.kind == kind)}
     for seed in sorted(seeds):
         assert hostile.play(hostile.Cell(kind, seed)).grants.total() > hostile.CHANGES
+
+
+@pytest.mark.parametrize(("kind", "seed"), [("site", 20270105303), ("two sites", 20270105430)])
+def test_a_renewal_has_room_for_its_old_holder_if_its_other_holders_fit_elsewhere(kind, seed):
+    assert hostile.play(hostile.Cell(kind, seed)).grants.total() > hostile.CHANGES
+
+
+@pytest.mark.parametrize(("other", "is_excess"), [("", False), ("27", True)])
+def test_the_oracle_excuses_an_old_option_only_on_a_seat_of_the_renewal(other, is_excess):
+    old, basic = Code(1, "pro", support="26"), Code(1, "basic", support="26")
+    spare = Code(1, "pro", support="25")
+    codes = Code(1, "pro", support=other, replaces=old), spare, basic
+    needs = Need("pro", support="26"), Need("pro", support=other), Need("basic", support="26")
+    uses = [Use(str(need), "cad", 1, 1, need) for need in needs]
+    excess = find_excess(codes, uses[:2], uses, uses[2], history=[(old, spare, basic), codes])
+    assert bool(excess) == is_excess
 
 
 @pytest.mark.mutant
