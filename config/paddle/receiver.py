@@ -136,8 +136,8 @@ def follow_subscription(data: Json, when: str) -> list[str]:
         if is_removed or data["status"] not in ("active", "trialing", "past_due"):
             call(SHOP, "cancellations", order=name, time=when)
         elif sold and period and data["status"] == "past_due":
-            if len(sales[name]["orders"]) == 1 and sales[name]["expires"] == start[:10]:
-                # An earlier subscriber, whose previous periods the receiver has not seen.
+            has_no_period = len(sales[name]["orders"]) == 1 and sales[name]["expires"] == start[:10]
+            if has_no_period and not is_from_1_1(id, sales):  # It is older than the receiver.
                 call(SHOP, "terms", order=name, time=start, expires=period["starts_at"])
             call(SHOP, "terms", order=name, time=when, expires=period["starts_at"], past_due=True)
         elif sold and period:

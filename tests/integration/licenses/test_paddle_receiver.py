@@ -348,11 +348,14 @@ def test_a_vendor_switches_from_the_receiver_of_1_1(receiver, api, tmp_path, own
     ]
     with vendor.serve():
         with receiver.run(old):
-            receiver.send(*rename([*earlier, unrepeated], "old"))
+            receiver.send(*rename([*earlier, unrepeated], "old"), *rename(earlier[:1], "unpaid"))
         key = read_key(vendor, "old.sub_1")
         vendor.sell("seats --renews old.sub_1 --machines 3")
         with receiver.run():
             receiver.send(*rename(earlier + later + yearly, "old"))
+            overdue = subscription("past_due", 0, (0, 30), "past_due", items)
+            receiver.send(*rename([overdue], "unpaid"))
+    assert read_sales(vendor, "unpaid") == {"sub_1": ENDED}
     lifetime = ("cad", 1, None)
     assert read_sales(vendor, "old") == {
         "sub_1": ("cad", 3, format_day(21)),
