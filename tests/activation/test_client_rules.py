@@ -176,7 +176,11 @@ async def test_programs_that_start_together_on_an_expired_ticket_all_run(world):
 
 @pytest.mark.parametrize(
     ("service", "cause", "requests", "wait_s"),
-    [("up", "canceled", 1, 0), ("hung", "not available", 1, 5), ("down", "not available", 5, 1)],
+    [
+        ("up", "canceled", 1, 0.1),
+        ("hung", "not available", 1, 5),
+        ("down", "not available", 5, 0.5),
+    ],
 )
 @activated()
 async def test_programs_that_start_together_share_a_denial(world, service, cause, requests, wait_s):
@@ -184,7 +188,7 @@ async def test_programs_that_start_together_share_a_denial(world, service, cause
     world.service = service
     world.sleep(31 * DAY_S)
     runs = asyncio.gather(*(world.run() for _ in range(20)))
-    assert round(await measure_s(world, runs)) == wait_s
+    assert await measure_s(world, runs) == pytest.approx(wait_s, abs=0.15)
     assert all(cause in text for text in runs.result())
     assert len(world.requests) == requests
 

@@ -65,7 +65,8 @@ def test_the_manual_names_the_declared_licenses(column):
         except PackageNotFoundError:  # It is only for another Python version.
             continue
         if expression := declared.get("License-Expression"):
-            assert listed == expression or f"``{name}`` declares {expression}." in PAGE, name
+            remark = f"``{name}`` declares {expression}."
+            assert listed == expression or remark in " ".join(PAGE.split()), name
             continue
         # Older metadata has free text, which only shows the family of the license.
         classifiers = [each for each in declared.get_all("Classifier", []) if "License" in each]
