@@ -1,6 +1,7 @@
 """A short command reuses its connection, and does not depend on that connection being alive."""
 
 import socket
+import ssl
 import subprocess
 import sys
 from contextlib import closing
@@ -77,7 +78,7 @@ def test_a_checkin_survives_a_dead_connection(session, alpha, fault, monkeypatch
     assert session.check_in(TOKEN, 3600.0).json_body["released"] == ["a"]
     assert (len(alpha.resumed), alpha.granted) == (2, {})
     # Newer versions of OpenSSL do not resume a session whose connection was closed abruptly.
-    assert alpha.resumed[1] or fault == "closed"
+    assert alpha.resumed[1] or (fault == "closed" and ssl.OPENSSL_VERSION_INFO >= (3, 1))
 
 
 def test_a_slow_checkin_is_awaited_although_its_repetition_is_answered(session, alpha, monkeypatch):
