@@ -23,6 +23,7 @@ from licraft.server.checkout.acquisition.acquire import SeatAcquirer
 from licraft.server.checkout.acquisition.admission import AdmissionController
 from licraft.server.checkout.acquisition.alternatives import AlternativeAcquirer, Choices
 from licraft.server.checkout.acquisition.direct_claims import DirectClaims
+from licraft.server.checkout.eligibility.policy_evaluator import CLIENT_ADDRESS
 from licraft.server.checkout.former_holders import FormerHolders
 from licraft.server.checkout.grant_responder import GrantResponder
 from licraft.server.checkout.heartbeat import CheckinResult
@@ -61,7 +62,7 @@ from licraft.server.license.code_selection import CodeFilter
 from licraft.server.license.manager import LicenseManager
 from licraft.server.seats.borrower import Borrower
 from licraft.server.seats.grants import GrantManager
-from licraft.server.seats.token_fields import CheckoutTerm, client_fields
+from licraft.server.seats.token_fields import CheckoutTerm, client_fields, origin_details
 from licraft.server.seats.tombstones import EndState
 
 CheckoutResult = tuple[int, Authorization | Problem]
@@ -204,11 +205,12 @@ class CheckoutHandler:
     def _grant_plain(
         self, id: str, request: CheckoutRequest, client: ClientIdentity
     ) -> Authorization | None:
-        """Grant unused seats with a token that has no details, or return None."""
+        """Grant unused seats with a token that records only their origin, or return None."""
         if request.feature in self._license_manager.terms.modes:
             return None  # The token must record the options of its seats.
         queue = self._grants.queue(request.feature)
-        granted = self._grants.try_grant(queue, id, request.count, client, None)
+        details = origin_details(request.client, CLIENT_ADDRESS.get())
+        granted = self._grants.try_grant(queue, id, request.count, client, details)
         if granted is None:
             return None
         self._borrower.borrow_if_needed(queue)
@@ -237,7 +239,7 @@ class CheckoutHandler:
             self._claim_cache.end_use(id)
             return None
         self._borrower.borrow_if_needed(queue)
-        if details is not None and details.sharer is not None:
+        if details.sharer is not None:
             self._seat_modes.sharing.start_sharing(granted, request.client)
         return AcquiredCheckout(request, granted, plan.kind, "", code)
 

@@ -11,6 +11,8 @@ from __future__ import annotations
 from collections.abc import Callable, Container, Mapping
 from operator import attrgetter
 
+from msgspec import structs
+
 from licraft.core.client_identity import ClientIdentity
 from licraft.core.leases import checkout_expiry_time
 from licraft.core.pool.state import PoolState
@@ -36,7 +38,7 @@ from licraft.server.seats.ledger_messages import LendableSeats
 from licraft.server.seats.queue_order import TOP_PRIORITY, split_queue_key
 from licraft.server.seats.saved_ledger import SavedLedger
 from licraft.server.seats.takeover_locks import TakeoverLocks
-from licraft.server.seats.token_fields import TokenDetails
+from licraft.server.seats.token_fields import TokenDetails, origin_details
 from licraft.server.seats.tokens import TokenIssuer
 from licraft.server.seats.tombstones import Tombstones
 from licraft.server.seats.wait_queue import WaitQueue
@@ -101,6 +103,8 @@ class GrantManager:
         self.unconfirmed: dict[str, int] = {}
         self.unconfirmed_claims: set[str] = set()
         self._confirmed: set[str] = set()
+        self.step_origins: dict[str, TokenDetails] = {}
+        """The origins of the job steps that are being committed. The log does not carry them."""
         # The ledger reflects all checkout moves up to this log index.
         self.moved_index = 0
         # The changes for the next report to the leader, by checkout id; None marks an ended
@@ -668,14 +672,19 @@ class GrantManager:
         if known is not None and is_same_request(known, *asked, client):
             self.renew(known)
             return
-        claim = self.state.quotas.claims.get(id) if is_step_checkout(id) and not details else None
+        details = details or self.step_origins.get(id) or origin_details(None, "")
+        is_plain_step = details.needs == "" and is_step_checkout(id)
+        claim = self.state.quotas.claims.get(id) if is_plain_step else None
         if claim is not None:  # A job step that loses its seats must get the same kind again.
-            terms = claim.terms[0][0] if claim.terms else ""
-            details = TokenDetails(
-                "", "", claim.version or None, None, terms, claim.proved, product
+            details = structs.replace(
+                details,
+                needs=claim.version or None,
+                license_terms=claim.terms[0][0] if claim.terms else "",
+                is_proved=claim.proved,
+                product=product,
             )
-        elif product is not None and (details is None or details.product is None):
-            details = TokenDetails(product=product)
+        elif product is not None and details.product is None:
+            details = structs.replace(details, needs=None, product=product)
         if known is not None:
             id = derive_unused_id(self.ledger, id, client)
         self.tombstones.mark_reacquired(id, client)

@@ -224,7 +224,9 @@ class SharerRosters:
     def reissue_token(self, seat: LedgerCheckout, old: TokenFields) -> str:
         """Return a token that names this server, for the same sharer as the token `old`."""
         grants = self._grants
-        details = structs.replace(old.details or TokenDetails(), sharer=mark_of(old))
+        details = structs.replace(
+            old.details or TokenDetails(), needs=old.needs or None, sharer=mark_of(old)
+        )
         return grants.token_issuer.issue(
             seat.id,
             seat.feature,

@@ -15,6 +15,8 @@ from licraft.server.seats.tokens import TokenIssuer
     [
         (),
         ("", "", None),
+        ("bridge", ":0", ""),
+        ("", "", "", None, "", False, None, None, "192.0.2.7"),
         ("bridge", ":0", "2026", CheckoutTerm(1.0, 2)),
         ("", "", None, None, "terms", False),
         ("", "", None, None, "", False, Product("mesh", 1)),

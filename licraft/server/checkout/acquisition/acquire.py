@@ -825,7 +825,7 @@ class SeatAcquirer:
         code = self._admission.choose_code(request, options, request.id)
         details = self._admission.build_token_details(request, code, acquire_request.term, options)
         checkout = attempt.grant(request, details, self._context.now())
-        if details is not None and details.sharer is not None:
+        if details.sharer is not None:
             self._seat_modes.sharing.start_sharing(checkout, request.client)
         self._borrower.borrow_if_needed(self._grants.queue(request.feature), acquire_request.reason)
         return AcquiredCheckout(request, checkout, kind, code=code)

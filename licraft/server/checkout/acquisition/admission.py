@@ -21,7 +21,11 @@ from licraft.policies.policy import QuotaDemand
 from licraft.schema.checkouts import CheckoutRequest
 from licraft.schema.problems import Problem
 from licraft.server.checkout.eligibility.named_users import find_place, is_first_use
-from licraft.server.checkout.eligibility.policy_evaluator import ANONYMOUS_CLIENT, PolicyEvaluator
+from licraft.server.checkout.eligibility.policy_evaluator import (
+    ANONYMOUS_CLIENT,
+    PolicyEvaluator,
+    address_for_token,
+)
 from licraft.server.checkout.eligibility.pricing import Pricing
 from licraft.server.checkout.model.denial_helpers import build_feature_denial
 from licraft.server.checkout.model.grant_plan import (
@@ -49,10 +53,7 @@ from licraft.server.license.manager import LicenseManager
 from licraft.server.seats.grants import GrantManager
 from licraft.server.seats.reusable_seat_offers import UNADVERTISED, SeatOffer
 from licraft.server.seats.sharer_rosters import mark_of
-from licraft.server.seats.token_fields import (
-    CheckoutTerm,
-    TokenDetails,
-)
+from licraft.server.seats.token_fields import CheckoutTerm, TokenDetails, origin_details
 
 
 class AdmissionController:
@@ -472,10 +473,10 @@ class AdmissionController:
         code: CodeChoice,
         checkout_term: CheckoutTerm | None,
         options: AdmissionOptions,
-    ) -> TokenDetails | None:
-        """Return the request's project, display, version, time limit and code for its token.
+    ) -> TokenDetails:
+        """Return the request's origin, version, time limit and code for its token.
 
-        Return None if no license or policy rule will need them in the checkout token.
+        The token gets only the origin if no license or policy rule will need the rest.
         `checkout_term` is the time limit inherited from a checkout that this request replaces.
         """
         feature = request.feature
@@ -484,8 +485,8 @@ class AdmissionController:
         key, is_proved, signer, _ = code
         seats = self._replicated.state.table.features[feature]
         mark = None
-        profile = self._seat_modes.find_profile(feature)
-        if profile.has_modes or (lost is not None and lost.sharer):
+        address = address_for_token(lost)
+        if self._seat_modes.find_profile(feature).has_modes or (lost is not None and lost.sharer):
             checkout_term = self._seat_modes.time_limits.term_for_request(
                 request, checkout_term, options.instead_of
             )
@@ -494,15 +495,14 @@ class AdmissionController:
                 if options.may_share
                 else None
             )
-        elif not (key or profile.limits_by_origin) and len(seats.versions) < 2 and product is None:
-            return None
+        elif not key and len(seats.versions) < 2 and product is None:
+            return origin_details(request.client, address)
         who = request.client or ANONYMOUS_CLIENT
         project = who.project or ""
         display = who.display or ""
         needs = request.version or None
         if seats.recount_version is not None and not (needs or product or lost):
             needs = seats.versions[0][0]  # The recount must not take it for an earlier checkout.
-        address = self._policy_evaluator.address_for_token(lost)
         return TokenDetails(
             project, display, needs, checkout_term, key, is_proved, product, mark, address, signer
         )

@@ -293,12 +293,6 @@ class PolicyEvaluator:
         own = policy.find_first_rule(verb, product, policy_client, at) if product else None
         return own or policy.find_first_rule(verb, feature, policy_client, at)
 
-    def address_for_token(self, lost: TokenFields | None) -> str:
-        """Return the address that timers or a recount will need for a (re)acquired checkout."""
-        if not (self._timers_by_address or self._has_limits_by_address):
-            return ""
-        return (lost and lost.address) or CLIENT_ADDRESS.get()
-
     def find_holder_rule(
         self, verb: str, fields: TokenFields, at_s: float | None = None
     ) -> PolicyRule | None:
@@ -347,7 +341,7 @@ class PolicyEvaluator:
         return SharedLimit(*min(demand.limits, key=lambda limit: limit[1]))
 
     def find_holder_limit(self, checkout: LedgerCheckout) -> SharedLimit | None:
-        """Like `find_smallest_limit`, for a checkout whose client's address is unknown."""
+        """Like `find_smallest_limit`, for a checkout whose client's address may be unknown."""
         if "limit" not in self.current.rule_types or self._has_limits_by_address:
             return None
         fields = decode_trusted_token(checkout.token)
@@ -500,6 +494,11 @@ def _parse_policy(text: str, features: list[str], allow_ldap: bool, is_site: boo
     policy = adapt_for_site(policy) if is_site else policy
     policy.preload_features(features)
     return policy
+
+
+def address_for_token(lost: TokenFields | None) -> str:
+    """Return the address from which a checkout was first requested, also if it was `lost`."""
+    return (lost and lost.address) or CLIENT_ADDRESS.get()
 
 
 def _depends_on_address(rule: PolicyRule) -> bool:

@@ -39,8 +39,6 @@ class FeatureProfile:
 
     has_modes: bool
     """Whether its seats may be shared, linger, or have an idle timeout or a time limit."""
-    limits_by_origin: bool
-    """Whether a limit depends on the project, display or address, which tokens must then keep."""
     has_rules: bool
     """Whether an access rule, a limit or a reservation applies."""
 
@@ -113,7 +111,6 @@ class SeatModes:
             has_options = bool(terms.modes.get(feature)) or feature in terms.paid_modes
             profile = self._profiles[feature] = FeatureProfile(
                 has_modes=has_options or not TIMER_VERBS.isdisjoint(verbs),
-                limits_by_origin=not policy.can_recount_limits(feature),
                 has_rules=not ADMISSION_VERBS.isdisjoint(verbs),
             )
         return profile

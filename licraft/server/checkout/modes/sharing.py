@@ -26,7 +26,11 @@ from licraft.core.seats.pool_held_seats import is_step_checkout
 from licraft.licensing.lint import SHARE_ATTRIBUTES
 from licraft.schema.checkouts import ClientInfo
 from licraft.schema.events import LINGERING
-from licraft.server.checkout.eligibility.policy_evaluator import ANONYMOUS_CLIENT, PolicyEvaluator
+from licraft.server.checkout.eligibility.policy_evaluator import (
+    ANONYMOUS_CLIENT,
+    PolicyEvaluator,
+    address_for_token,
+)
 from licraft.server.checkout.model.grant_plan import AdmissionOptions
 from licraft.server.checkout.model.seat_request import SeatRequest
 from licraft.server.checkout.model.sharing_rules import (
@@ -202,7 +206,7 @@ class SharedSeatManager:
             product=request.product_name,
             mark=mark_of(options.lost) if options.lost else self._new_mark(request.id),
             policy=self._context.state.quotas.policy,
-            address=self._policy_evaluator.address_for_token(options.lost),
+            address=address_for_token(options.lost),
         )
         if options.instead_of and (old := self._grants.token_issuer.verify(options.instead_of)):
             join.instead_of = old.id, mark_of(old).id
@@ -434,7 +438,7 @@ class SharedSeatManager:
             return True
         if not self.is_shareable(feature):
             return False
-        # A token without details does not show its client's project and display.
+        # A plain token from before 1.2 does not show its client's project and display.
         matches = fields.needs == "" or self.sharing_attributes(feature, sent_client_info(fields))
         return bool(matches) and self.shared_claims.code_allows_sharing(
             id, feature, fields.license_terms

@@ -27,6 +27,7 @@ from licraft.core.seats.pool_held_seats import (
 )
 from licraft.policies.policy import QuotaDemand
 from licraft.schema.problems import Problem
+from licraft.server.checkout.eligibility.policy_evaluator import CLIENT_ADDRESS
 from licraft.server.checkout.model.denial_helpers import build_feature_denial
 from licraft.server.checkout.model.grant_plan import GrantKind, GrantPlan
 from licraft.server.checkout.model.responses import ResponseBuilder
@@ -36,7 +37,7 @@ from licraft.server.context import ServerContext
 from licraft.server.license.code_selection import CodeFilter, filter_for_request
 from licraft.server.seats.checkout_ownership import is_same_request
 from licraft.server.seats.grants import GrantManager
-from licraft.server.seats.token_fields import TokenFields
+from licraft.server.seats.token_fields import TokenFields, origin_details
 from licraft.server.seats.transfer import propose_seat_transfer
 from licraft.util.clock import format_timestamp
 from licraft.util.text_input import sanitize_name
@@ -192,7 +193,11 @@ class JobStepManager:
         command = LendBooked(
             claim.server, claim.id, claim.feature, claim.count, client, request.product, claim
         )
-        return await self._quota_claimer.await_effect(self._context.proposer.submit(command))
+        self._grants.step_origins[claim.id] = origin_details(request.client, CLIENT_ADDRESS.get())
+        try:
+            return await self._quota_claimer.await_effect(self._context.proposer.submit(command))
+        finally:
+            self._grants.step_origins.pop(claim.id, None)
 
     # -- resuming a step ----------------------------------------------------------------------
 
