@@ -86,6 +86,7 @@ from licraft.server.license.leased_seats import LeasedSeats
 from licraft.server.license.manager import LicenseManager
 from licraft.server.license.proof_signer import ProofSigner
 from licraft.server.license.updates import LicenseUpdater
+from licraft.server.seats.adoption_reversal import AdoptionReverser
 from licraft.server.seats.borrower import Borrower
 from licraft.server.seats.checkout_moves import CheckoutMover
 from licraft.server.seats.grants import GrantManager
@@ -169,7 +170,8 @@ class SeatComponents:
         self.mover = CheckoutMover(
             name, grants, lease, context.proposer, clock, self.peer_checkouts, self.rosters
         )
-        self.mover.undo_adoption = self.revoker.undo_adoption
+        self.adoption_reverser = AdoptionReverser(context, grants, self.revoker)
+        self.mover.undo_adoptions = self.adoption_reverser.start
 
 
 class ClientComponents:
@@ -334,6 +336,7 @@ class ClientComponents:
             self._remote_seats,
             forwarder,
             duplicates,
+            self.quota_claimer.missing_claims,
         )
         failures = ProofFailures(context, license_manager, pricing)
         self.proof_issuer = proof_issuer = ProofIssuer(
@@ -363,6 +366,7 @@ class ClientComponents:
             self.excess_terminator,
             license_manager.expiry,
             duplicates,
+            seats.adoption_reverser,
         )
         direct_claims = DirectClaims(grants, admission, responses, policy_evaluator, quota_claimer)
         responder = GrantResponder(

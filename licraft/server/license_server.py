@@ -198,7 +198,7 @@ class LicenseServer:
         self.check = defer_until_policy_loaded(policy_evaluator, admin.dry_run.check)
 
         require_hooks(grants, "release_owed_seats", "return_to_booking", "before_handover")
-        require_hooks(seats.mover, "may_move", "before_adoption", "undo_adoption")
+        require_hooks(seats.mover, "may_move", "before_adoption", "undo_adoptions")
         require_hooks(clients.seat_modes.sharing, "is_released")
         require_hooks(self.sites.link, "start_calls")
         self._subscribe_to_raft_log()

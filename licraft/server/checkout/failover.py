@@ -47,6 +47,7 @@ from licraft.server.checkout.model.responses import ResponseBuilder
 from licraft.server.checkout.model.seat_request import SeatRequest, request_own_seats
 from licraft.server.checkout.modes.sharing import SharedSeatManager
 from licraft.server.checkout.quotas.job_steps import JobStepManager
+from licraft.server.checkout.quotas.missing_claims import MissingClaimFinder
 from licraft.server.consensus.server_lease import ServerLease
 from licraft.server.license.code_selection import CodeFilter
 from licraft.server.seats.checkout_moves import CheckoutMover
@@ -79,7 +80,9 @@ class FailoverHandler:
         remote_seats: RemoteSeatBroker,
         forwarder: HeartbeatForwarder,
         duplicates: DuplicateRemover,
+        missing_claims: MissingClaimFinder,
     ) -> None:
+        self._missing_claims = missing_claims
         self._duplicates = duplicates
         self._server = server
         self._grants = grants
@@ -194,11 +197,11 @@ class FailoverHandler:
         return self._convert_to_new_request(fields, heartbeat.nonce)
 
     def _is_paid_for(self, fields: TokenFields, server: str) -> bool:
-        """Return False for a leveled checkout whose group on `server` no longer includes it."""
+        """Return False if the quotas show that a checkout had ended before `server` failed."""
         product = fields.product
         quotas = self._grants.state.quotas
         if product is None or not product.is_leveled:
-            return True
+            return not self._missing_claims.is_claim_released(fields)
         if fields.id in quotas.claims:
             return quotas.pays_for(fields.id, product, server)
         return quotas.find_cached_claim(product, server) is not None

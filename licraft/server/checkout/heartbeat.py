@@ -33,6 +33,7 @@ from licraft.server.checkout.modes.seat_modes import SeatModes
 from licraft.server.checkout.quotas.quota_claimer import QuotaClaimer
 from licraft.server.consensus.replicated_state import ReplicatedState
 from licraft.server.license.expiry import ExpiryMonitor
+from licraft.server.seats.adoption_reversal import AdoptionReverser
 from licraft.server.seats.checkout_ownership import locate_checkout
 from licraft.server.seats.grants import GrantManager
 from licraft.server.seats.heartbeat_entries import HeartbeatEntry
@@ -72,7 +73,9 @@ class HeartbeatCheckinHandler:
         excess_terminator: ExcessTerminator,
         expiry: ExpiryMonitor,
         duplicates: DuplicateRemover,
+        adoption_reverser: AdoptionReverser,
     ) -> None:
+        self._adoption_reverser = adoption_reverser
         self._duplicates = duplicates
         self._expiry = expiry
         self._is_grace_ending = False
@@ -155,6 +158,9 @@ class HeartbeatCheckinHandler:
             heartbeat = CheckoutHeartbeat(token, idle_s, request.nonce or "")
             return self._failover.heartbeat(entry.fields, heartbeat, request.confirm or {})
         self._grants.renew(checkout)
+        reverser = self._adoption_reverser
+        if reverser.overdrawn and not reverser.admit_renewal(checkout):
+            return HeartbeatResult(checkout.id, "pending", retry_after=_RETRY_S)
         ttl_s = self._replicated.state.ttl_s
         if checkout.id in rosters and sharing.preferred_offers(checkout):
             return self._failover.merge_duplicate_seat(

@@ -84,10 +84,10 @@ class CheckoutMover:
         self._buffered_moves: list[CheckoutMoved] = []
         self._buffered_index = 0
         self._has_missed_moves = False
-        # Adoptions of checkouts that this server no longer had, and the function that undoes one
-        # when this server is up again (see `Revoker`).
+        # Adoptions of checkouts that this server no longer had, and the function that undoes them
+        # when this server is up again (see `AdoptionReverser`).
         self._adopted_after_end: list[CheckoutMoved] = []
-        self.undo_adoption: Callable[[CheckoutMoved], None] = unset_hook
+        self.undo_adoptions: Callable[[list[CheckoutMoved]], None] = unset_hook
         # Returns whether a checkout could be given a quota claim now (see `QuotaClaimer`).
         self.may_move: Callable[[], bool] = unset_hook
         # Called before an adoption is proposed. It may return a function to call after the outcome
@@ -361,9 +361,8 @@ class CheckoutMover:
         for id in adopted:
             self._grants.complete_handover(id)
         self.restore_job_steps()
-        for event in self._adopted_after_end:
-            if event.id in adopted:  # The log may also have replayed earlier outages.
-                self.undo_adoption(event)
+        # The log may also have replayed earlier outages.
+        self.undo_adoptions([each for each in self._adopted_after_end if each.id in adopted])
         self._adopted_after_end.clear()
         self._buffered_moves.clear()
         self._postponed_requests.clear()

@@ -5,22 +5,20 @@ with seats that are in use again. A revocation therefore has two steps, like a h
 checkout is first *fenced* in the Raft log, and keeps its seats and quota claim until then.
 
 A checkin is not fenced, because that would slow it down, and its client never confirms. If the
-token is used again anyway, this server undoes the adoption when it comes back up.
+token is used again anyway, see `adoption_reversal`.
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterable
-from operator import attrgetter
 
 from licraft.core.command_outcomes import CommandEffect
-from licraft.core.log.commands import FenceCheckout, RequestHandover
-from licraft.core.log.events import CheckoutMoved
+from licraft.core.log.commands import FenceCheckout
 from licraft.core.rules.checkout_moves import is_fenced
 from licraft.core.seats.ledger import LedgerCheckout
 from licraft.errors import ProposalError
-from licraft.schema.events import LINGERING, EventKind
+from licraft.schema.events import LINGERING
 from licraft.schema.public_client_ids import public_client_id
 from licraft.server.context import ServerContext
 from licraft.server.events.stream import EventStream, StoredEvent
@@ -135,52 +133,3 @@ class Revoker:
     def _make_fence(self, checkout: LedgerCheckout, *, lifts: bool = False) -> FenceCheckout:
         client = public_client_id(checkout.client.id)
         return FenceCheckout(checkout.id, self._context.name, client, lifts)
-
-    # -- adoptions of ended checkouts ---------------------------------------------------------
-
-    def undo_adoption(self, move: CheckoutMoved) -> None:
-        """Remove any excess, because a peer has adopted a checkout that had ended here."""
-        if self._is_overdrawn(move.feature):
-            self._context.tasks.start(self._await_excess(move, self._context.now()))
-
-    def _is_overdrawn(self, feature: str) -> bool:
-        return self._grants.ledger.in_use.get(feature, 0) > self._grants.allocation(feature)
-
-    async def _await_excess(self, move: CheckoutMoved, since_s: float) -> None:
-        """Take the seats back once heartbeats show that other clients use them.
-
-        They may instead be in a replacement of the checkout that its client never received.
-        """
-        grants = self._grants
-        while self._is_overdrawn(move.feature):
-            holders = self._list_holders(move.feature)
-            renewed = sum(each.count for each in holders if each.heard_s > since_s)
-            if renewed > grants.allocation(move.feature):
-                await self._take_seats_back(move)
-            await asyncio.sleep(_RETRY_S)
-
-    def _list_holders(self, feature: str) -> list[LedgerCheckout]:
-        return [each for each in self._grants.ledger if each.feature == feature and each.count]
-
-    async def _take_seats_back(self, move: CheckoutMoved) -> None:
-        """Have the checkout handed back and revoke it, so that no other request gets its seats."""
-        context = self._context
-        grants = self._grants
-        request = RequestHandover(
-            move.id, move.feature, move.count, move.server, context.name, grants.incarnation
-        )
-        deadline_s = context.now() + context.state.lease_s
-        while self._is_overdrawn(move.feature) and context.now() < deadline_s:
-            returned = grants.ledger.get(move.id)
-            if returned is not None and returned.client.id == move.client.id:
-                self.revoke(move.id)
-            elif move.id not in self.pending:
-                context.proposer.try_commit_once(request)
-            await asyncio.sleep(_RETRY_S)
-        # The seats did not come back. The newest holders must ask for others at their heartbeats.
-        holders = sorted(self._list_holders(move.feature), key=attrgetter("granted_at_s"))
-        while holders and self._is_overdrawn(move.feature):
-            id = holders.pop().id
-            grants.tombstones.mark_lost(id)
-            grants.tombstones.flush()  # It must be written before the ledger drops the checkout.
-            grants.checkin(id, EventKind.EXPIRED)

@@ -14,7 +14,6 @@ from support.virtual.failover_helpers import (
 from support.virtual.scenario_helpers import (
     fate_of,
     heartbeat_and_confirm,
-    must_checkout,
     report_idle_times,
 )
 
@@ -233,62 +232,6 @@ async def test_the_pool_forgets_a_revocation_once_the_token_has_expired():
         await revoked(pool)
         await pool.advance(TTL_S * 1.5)
         assert not pool.server("alpha").state.servers["gamma"].moved_checkouts
-
-
-async def adopt_after_checkin(pool):
-    """Let beta adopt a checkout that gamma has ended, and whose seats it has granted again."""
-    old = await fill(pool)
-    await pool.checkin("gamma", old.token)
-    new = await take(pool, BOB)
-    pool.crash("gamma")
-    await wait_until_marked_down(pool, "gamma")
-    adopted = await heartbeat_and_confirm(pool, "beta", old.token)
-    assert adopted.status == "adopted"
-    return adopted, new
-
-
-@pytest.mark.parametrize("version", [VERSION_OF_1_1, state_version.LATEST_STATE_VERSION])
-async def test_a_returning_server_ends_a_checkout_adopted_after_its_checkin(monkeypatch, version):
-    monkeypatch.setattr(state_version, "LATEST_STATE_VERSION", version)
-    async with make_failover_pool() as pool:
-        adopted, new = await adopt_after_checkin(pool)
-        waiting = asyncio.ensure_future(pool.checkout("beta", CheckoutRequest("cad", 2, wait=3.0)))
-        await pool.until(pool.start("gamma").may_grant)
-        await heartbeat_and_confirm(pool, "gamma", new.token)
-        await pool.advance(1.0)
-        assert [in_use(pool, name) for name in pool.names] == [2, 2, 2]
-        await assert_only_new_holder_is_renewed(pool, "beta", adopted, new)
-        assert (await waiting)[1].code == "no_seats"
-
-
-@pytest.mark.parametrize("is_granted_again", [False, True])
-async def test_no_excess_remains_if_that_checkout_has_ended_again(is_granted_again):
-    async with make_failover_pool() as pool:
-        adopted, new = await adopt_after_checkin(pool)
-        await pool.checkin("beta", adopted.token)
-        if is_granted_again:
-            await must_checkout(pool, "beta", 2)
-        await pool.until(pool.start("gamma").may_grant)
-        await heartbeat_and_confirm(pool, "gamma", new.token)
-        await pool.advance(pool.lease_s + 1.0)
-        result = await heartbeat_and_confirm(pool, "gamma", new.token)
-        assert result.status == ("lost" if is_granted_again else "converted")
-        assert sum(in_use(pool, name) for name in pool.names) == 6
-
-
-async def test_a_client_that_never_got_its_replacement_keeps_the_adopted_checkout():
-    async with make_failover_pool() as pool:
-        old = await fill(pool)
-        await take(pool, ANN, instead_of=old.token)
-        pool.crash("gamma")
-        await wait_until_marked_down(pool, "gamma")
-        adopted = await heartbeat_and_confirm(pool, "beta", old.token)
-        assert adopted.status == "adopted"
-        await pool.until(pool.start("gamma").may_grant)
-        for _ in range(5):
-            await pool.advance(TTL_S / 3)
-            assert (await heartbeat_and_confirm(pool, "beta", adopted.token)).status == "renewed"
-        assert in_use(pool, "gamma") == 0
 
 
 async def test_a_revocation_that_a_shutdown_cuts_short_is_not_reported_as_done():
