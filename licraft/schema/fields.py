@@ -29,7 +29,8 @@ MAX_JOB_NAME = 64
 JobName = Annotated[str, Meta(min_length=1, max_length=MAX_JOB_NAME, pattern=JOB_NAME_PATTERN)]
 """The name of a booking. It may be a scheduler's job ID, such as `4711[3].pbs01` or `4711+0`."""
 Waited = Annotated[float, Meta(ge=0, le=1e9)]
-Token = Annotated[str, Meta(min_length=1, max_length=2048)]
+MAX_TOKEN_CHARS = 2048
+Token = Annotated[str, Meta(min_length=1, max_length=MAX_TOKEN_CHARS)]
 RequiredOptions = Annotated[
     list[Annotated[str, Meta(max_length=321, pattern="^[^=]+=")]],
     Meta(max_length=MAX_REQUIRED_OPTIONS),

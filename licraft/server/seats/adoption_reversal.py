@@ -13,6 +13,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Sequence
 from dataclasses import dataclass, field
+from operator import attrgetter
 
 from licraft.core.log.commands import RequestHandover
 from licraft.core.log.events import CheckoutMoved
@@ -82,7 +83,7 @@ class AdoptionReverser:
                 wanted = sum(each.count for each in holders if each.heard_s > entry.since_s)
                 if wanted > self._grants.allocation(feature):
                     await self._revoke_adopted(feature, entry.adoptions)
-                    self._expire_surplus(feature, entry)
+                    self._expire_surplus(feature)
                 await asyncio.sleep(_RETRY_S)
         finally:
             del self.overdrawn[feature]
@@ -107,11 +108,10 @@ class AdoptionReverser:
                     context.proposer.try_commit_once(request)
             await asyncio.sleep(_RETRY_S)
 
-    def _expire_surplus(self, feature: str, entry: _OverdrawnFeature) -> None:
-        """End the newest checkouts that were not renewed. Their clients ask for other seats."""
+    def _expire_surplus(self, feature: str) -> None:
+        """End the newest checkouts, which got the seats again. Their clients ask for others."""
         grants = self._grants
-        holders = self._list_holders(feature)
-        holders.sort(key=lambda each: (each.id not in entry.renewed_ids, each.granted_at_s))
+        holders = sorted(self._list_holders(feature), key=attrgetter("granted_at_s"))
         while holders and self._is_overdrawn(feature):
             id = holders.pop().id
             grants.tombstones.mark_lost(id)

@@ -15,6 +15,7 @@ from support.virtual.scenario_helpers import heartbeat_and_confirm, must_checkou
 
 from licraft.core import state_version
 from licraft.schema.checkouts import CheckoutRequest, ClientInfo
+from licraft.schema.features import AllocationsRequest
 from licraft.schema.policies import PolicyRequest
 from licraft.server.checkout.quotas import claim_cache
 
@@ -214,3 +215,64 @@ async def test_checkouts_that_shared_a_cached_claim_do_not_exceed_their_limit(mo
         await must_checkout(pool, "alpha", 2)
         assert await count_renewed(pool, (server, new)) == 1
         assert await count_renewed(pool, (server, old)) == 0
+
+
+async def test_after_a_second_crash_the_new_holder_loses_its_seats_and_not_an_older_one():
+    async with make_failover_pool() as pool:
+        await pool.install({"cad": 12})
+        for name in ("alpha", "beta"):
+            await must_checkout(pool, name, 4)
+        other = await take(pool, ClientInfo("c3", "eve", "ws3"))
+        old = await take(pool, ANN)
+        await pool.advance(1.0)
+        await pool.checkin("gamma", old.token)
+        new = await take(pool, BOB)
+        assert await count_renewed(pool, (await crash(pool), old)) == 1
+        await pool.until(pool.start("gamma").may_grant)
+        pool.crash("gamma")
+        await pool.until(pool.start("gamma").may_grant)
+        await count_renewed(pool, ("gamma", new), ("gamma", other))
+        await pool.advance(0.5)
+        assert await count_renewed(pool, ("gamma", other)) == 1
+        assert await count_renewed(pool, ("gamma", new)) == 0
+
+
+# -- a running checkout is not taken for one that has ended -------------------------------------
+
+
+async def retire_a_seat(pool):
+    handlers = pool.server("alpha").admin.change_handlers
+    await handlers.add_or_retire_seats("cad", AllocationsRequest(-1))
+
+
+async def remove_the_feature(pool):
+    await install(pool, sign(pool, feature="sim", count=1))
+
+
+@pytest.mark.parametrize("fail", [crash, lose_ledger])
+@pytest.mark.parametrize("change", [retire_a_seat, remove_the_feature])
+async def test_a_checkout_with_a_proof_fails_over_while_too_many_seats_are_in_use(change, fail):
+    async with make_failover_pool() as pool:
+        await install(pool, sign(pool, count=6))
+        for name in ("alpha", "beta"):
+            await must_checkout(pool, name, 2)
+        seat = await take(pool, ANN, nonce=f"3.1.{pool.key.public.fingerprint}")
+        await change(pool)
+        await pool.advance(1.0)
+        assert pool.server("alpha").state.table.features["cad"].excess_seats
+        assert await count_renewed(pool, (await fail(pool), seat)) == 1
+
+
+async def test_a_checkout_that_is_adopted_during_a_recount_is_counted_before_the_recount_ends():
+    async with make_failover_pool() as pool:
+        await install(pool, sign(pool, count=30, options=PRO))
+        seat = await take(pool, ANN)
+        server = await crash(pool)
+        await install(pool, sign(pool, count=2, options=PRO), sign(pool, count=28, options=BASIC))
+        await pool.advance(1.1)
+        assert await count_renewed(pool, (server, seat)) == 1
+        assert pool.server(server).state.quotas.claims[seat.id].terms
+        await pool.until(pool.start("gamma").may_grant)
+        await pool.advance(1.0)
+        request = CheckoutRequest("cad", client=BOB, options=["edition=pro"])
+        assert (await pool.checkout("alpha", request))[1].code == "no_seats"

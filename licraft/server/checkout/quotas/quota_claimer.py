@@ -457,22 +457,29 @@ class QuotaClaimer:
     def claim_before_adoption(self, fields: TokenFields) -> Callable[[], None] | None:
         """Propose a claim for a checkout that this server is about to adopt, if it has none.
 
-        The failed server's cached claim stops covering it when that server returns or is reclaimed.
-        Call the result once the outcome of the adoption is known.
+        When the failed server returns or is reclaimed, its cached claims end, and a recount stops
+        waiting for it. Call the result once the outcome of the adoption is known.
         """
         id = fields.id
-        quotas = self._state.quotas
-        if quotas.claims.get(id, _NO_CLAIM).keys or is_step_checkout(id):
+        if is_step_checkout(id):
+            return None
+        missing = self.missing_claims.find_for_adoption(fields) or self._find_cached_cover(fields)
+        if missing is None:
+            return None
+        self.pin_claims([id])
+        self._submit(self.missing_claims.build_command([missing], complete=False))
+        return partial(self.unpin_claims, [id])
+
+    def _find_cached_cover(self, fields: TokenFields) -> MissingClaim | None:
+        """Return the claim for a checkout that only a cached claim may be counting."""
+        if self._state.quotas.claims.get(fields.id, _NO_CLAIM).keys:
             return None
         demand = self._policy_evaluator.quota_demand(
             fields.feature, fields.client_info, fields.product_name
         )
         if demand is None or not self.claim_cache.cached_counters(demand):
             return None
-        self.pin_claims([id])
-        missing = MissingClaim(id, fields.feature, fields.count, demand.keys, None)
-        self._submit(self.missing_claims.build_command([missing], complete=False))
-        return partial(self.unpin_claims, [id])
+        return MissingClaim(fields.id, fields.feature, fields.count, demand.keys, None)
 
     def _return_closed_claims(self) -> None:
         """Release the cached claims that are due, after giving their checkouts their own claims."""
