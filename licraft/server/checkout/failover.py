@@ -335,6 +335,11 @@ class FailoverHandler:
         recovery = -self._grants.incarnation
         if confirm.get(fields.id) != recovery:
             return HeartbeatResult(fields.id, "confirm", down_index=recovery)
+        if self._grants.ledger.get(fields.id) is not None:  # Another client has restored this ID.
+            seat = self._sharing.rejoin_restored_seat(fields)
+            if seat is None:
+                return self._build_pending_result(fields)
+            return self._renew_with_current_token(fields, seat)
         if not self._grants.confirm_lost_checkout(fields.feature, fields.id, fields.count):
             return self._build_pending_result(fields)
         # It had moved here, but the client never got the new token.

@@ -4,6 +4,7 @@ import asyncio
 import errno
 
 import pytest
+from support.virtual.named_users import install, sign
 from support.virtual.scenario_helpers import (
     allocated,
     expect_denial,
@@ -222,3 +223,26 @@ async def test_a_client_that_confirms_a_shared_seat_is_on_its_roster():
         await cut_power(pool)
         assert (await heartbeat_and_confirm(pool, "alpha", seat.token)).status == "renewed"
         assert list(pool.server("alpha").seats.rosters.by_token) == [seat.token]
+
+
+@pytest.mark.parametrize("first_restored", [0, 1])
+async def test_a_seat_is_restored_for_all_its_clients_after_sharing_was_withdrawn(first_restored):
+    async with InProcessPool(1) as pool:
+        tokens = []
+        for number, options in enumerate([{}, {"share": "user"}]):
+            await install(pool, sign(pool, count=1, options=options))
+            await pool.advance(1)
+            request = CheckoutRequest("cad", client=ClientInfo(f"c{number}", "ann", "ws1"))
+            tokens.append((await pool.checkout("alpha", request))[1].token)
+        await install(pool, sign(pool, count=1))
+        await cut_power(pool)
+        tokens.insert(0, tokens.pop(first_restored))
+        for _ in range(6):
+            results = [await heartbeat_and_confirm(pool, "alpha", token) for token in tokens]
+            assert all(result.ttl for result in results)
+            tokens = [result.token or token for result, token in zip(results, tokens, strict=True)]
+            await pool.advance(pool.ttl_s / 3)
+        await pool.checkin("alpha", tokens[0])
+        assert await count_grantable(pool) == 0
+        await pool.checkin("alpha", tokens[1])
+        assert await count_grantable(pool) == 1

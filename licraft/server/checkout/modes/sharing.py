@@ -410,6 +410,19 @@ class SharedSeatManager:
         if self._may_be_shared(checkout):
             self.rosters.open(checkout.id, (), is_complete=False)
 
+    def rejoin_restored_seat(self, fields: TokenFields) -> LedgerCheckout | None:
+        """Return a sharer's seat, if it was restored from a token that shows no sharing.
+
+        Its first client has such a token if it started before the license allowed sharing.
+        """
+        seat = self._grants.ledger.get(fields.id)
+        if seat is None or seat.id in self.sharers:
+            return None
+        if not could_have_shared(decode_trusted_token(seat.token), fields, ()):
+            return None
+        self.rosters.open(seat.id, [seat.token], is_complete=False)
+        return self.find_by_old_token(fields)
+
     def refresh_sharing(self, checkout: LedgerCheckout) -> Roster | None:
         """Return a checkout's roster, after opening one if it needs one.
 
