@@ -5,12 +5,19 @@ import asyncio
 import pytest
 from support.virtual.failover_helpers import (
     TTL_S,
-    checkout_all_seats,
     in_use,
     make_failover_pool,
     wait_until_marked_down,
 )
 from support.virtual.named_users import install, sign
+from support.virtual.reused_seats import (
+    ANN,
+    BOB,
+    VERSION_OF_1_1,
+    assert_only_new_holder_is_renewed,
+    fill,
+    take,
+)
 from support.virtual.scenario_helpers import heartbeat_and_confirm, must_checkout
 
 from licraft.core import state_version
@@ -18,30 +25,6 @@ from licraft.schema.checkouts import CheckoutRequest, ClientInfo
 from licraft.schema.features import AllocationsRequest
 from licraft.schema.policies import PolicyRequest
 from licraft.server.checkout.quotas import claim_cache
-
-ANN = ClientInfo("c1", "ann", "ws1")
-BOB = ClientInfo("c2", "bob", "ws2")
-VERSION_OF_1_1 = 7
-
-
-async def take(pool, client, **more):
-    status, seat = await pool.checkout("gamma", CheckoutRequest("cad", 2, client=client, **more))
-    assert status == 201, seat
-    return seat
-
-
-async def fill(pool, **more):
-    """Use up all seats, and return the checkout of ann at gamma."""
-    tokens = await checkout_all_seats(pool)
-    await pool.checkin("gamma", tokens["gamma"])
-    seat = await take(pool, ANN, **more)
-    await pool.advance(1.0)
-    return seat
-
-
-async def assert_only_new_holder_is_renewed(pool, server, old, new):
-    assert (await heartbeat_and_confirm(pool, server, old.token)).status == "lost"
-    assert (await heartbeat_and_confirm(pool, server, new.token)).ttl
 
 
 async def adopt_after_checkin(pool):

@@ -6,10 +6,17 @@ import pytest
 from support.virtual import named_users
 from support.virtual.failover_helpers import (
     TTL_S,
-    checkout_all_seats,
     in_use,
     make_failover_pool,
     wait_until_marked_down,
+)
+from support.virtual.reused_seats import (
+    ANN,
+    BOB,
+    VERSION_OF_1_1,
+    assert_only_new_holder_is_renewed,
+    fill,
+    take,
 )
 from support.virtual.scenario_helpers import (
     fate_of,
@@ -25,29 +32,10 @@ from licraft.api.routes import ROUTES
 from licraft.api.web_ui import WebUi
 from licraft.core import state_version
 from licraft.core.log.commands import FenceCheckout
-from licraft.schema.checkouts import CheckoutRequest, ClientInfo
+from licraft.schema.checkouts import CheckoutRequest
 from licraft.schema.policies import PolicyRequest
 from licraft.schema.release_own_seats import ReleaseRequest
 from licraft.testing import COMMITTED, LOST, late
-
-ANN = ClientInfo("c1", "ann", "ws1")
-BOB = ClientInfo("c2", "bob", "ws2")
-VERSION_OF_1_1 = 7
-
-
-async def take(pool, client, **more):
-    status, seat = await pool.checkout("gamma", CheckoutRequest("cad", 2, client=client, **more))
-    assert status == 201, seat
-    return seat
-
-
-async def fill(pool, **more):
-    """Use up all seats, and return the checkout of ann at gamma."""
-    tokens = await checkout_all_seats(pool)
-    await pool.checkin("gamma", tokens["gamma"])
-    seat = await take(pool, ANN, **more)
-    await pool.advance(1.0)
-    return seat
 
 
 async def delete(pool, id):
@@ -108,11 +96,6 @@ def cut_power(pool, *names):
     for name in names:
         pool.crash(name)
         (pool.data_dir(name) / "former.log").unlink(missing_ok=True)
-
-
-async def assert_only_new_holder_is_renewed(pool, server, old, new):
-    assert (await heartbeat_and_confirm(pool, server, old.token)).status == "lost"
-    assert (await heartbeat_and_confirm(pool, server, new.token)).ttl
 
 
 @pytest.mark.parametrize("end", [revoked, idle, time_limit, released])
