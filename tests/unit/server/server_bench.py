@@ -92,6 +92,7 @@ class Bench:
         )
         self.grants.release_owed_seats = lambda _: False
         self.grants.before_handover = self.moves.before_adoption = lambda _: None
+        self.moves.undo_adoptions = lambda _: None
         self.moves.may_move = lambda: True
         if incarnation:
             self.grants.start_incarnation(incarnation, None, 0)

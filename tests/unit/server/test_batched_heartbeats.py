@@ -59,6 +59,7 @@ class Bench:
                 "excess_terminator",
                 "expiry",
                 "duplicates",
+                "adoption_reverser",
             )
         )
         self.calls = HeartbeatCheckinHandler(**parts | rest)
