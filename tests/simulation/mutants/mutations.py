@@ -38,6 +38,7 @@ from licraft.server.consensus.server_lease import LeaseExpiry, ServerLease
 from licraft.server.leader import LeaderDuties
 from licraft.server.license_server import LicenseServer
 from licraft.server.seats import transfer
+from licraft.server.seats.adoption_reversal import AdoptionReverser
 from licraft.server.seats.checkout_moves import CheckoutMover
 from licraft.server.seats.feature_queue import FeatureQueue
 from licraft.server.seats.grants import GrantManager
@@ -434,7 +435,11 @@ SERVER_MUTANTS = [
     ),
     Mutation(
         "keeps the record of reclaimed seats",
-        {(StatusTransitionHandler, "on_server_up"): keep_ledger_after_reclaim},
+        {
+            (StatusTransitionHandler, "on_server_up"): keep_ledger_after_reclaim,
+            # It would end the kept checkouts, because they exceed the server's allocation.
+            (AdoptionReverser, "start"): lambda self, adoptions: None,
+        },
         30,
         {
             **CROWDED,
