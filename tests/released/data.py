@@ -26,6 +26,7 @@ from unittest import mock
 
 import httpx
 from licraft.vendor.codes import make_code
+from msgspec.structs import replace
 from support.network.loopback import free_ports
 from support.real.processes import POOL, ServerPool, wait_for
 
@@ -33,6 +34,7 @@ from licraft import __version__
 from licraft.cli.main import main
 from licraft.client import Client
 from licraft.offline.saved_seats import OfflineSeatStore
+from licraft.server.seats.tokens import decode_trusted_token
 from licraft.vendor import read_code, write_license_file
 from released import earlier
 from released.short_log import command_of
@@ -322,7 +324,9 @@ def lost(before: Any, now: Any, where: str = "") -> Iterator[str]:
                 yield f"{where}.{key} is gone"
             elif key == "version" and now[key] == __version__:
                 continue  # A server's licraft version changes with every release.
-            elif PROSE.search(f"{where}.{key}"):
+            elif PROSE.search(f"{where}.{key}") or (
+                key == "token" and value != now[key] and _adds_only_address(value, now[key])
+            ):
                 continue
             elif not CHANGES & {key, f"{where}.{key}".lstrip("."), within} and not (
                 key in GOES_ON and _is_within_an_hour(value, now[key])
@@ -333,6 +337,11 @@ def lost(before: Any, now: Any, where: str = "") -> Iterator[str]:
             yield from lost(old, new, f"{where}.{number}")
     elif before != now and not (before == 0 and where in CORRECTED):
         yield f"{where}: was {before!r}, is {now!r}"
+
+
+def _adds_only_address(before: str, now: str) -> bool:
+    """Whether a new checkout token has the earlier one's fields, and the address as of 1.2."""
+    return decode_trusted_token(now) == replace(decode_trusted_token(before), address="127.0.0.1")
 
 
 def _is_within_an_hour(before: Any, now: Any) -> bool:
