@@ -28,14 +28,14 @@ RELEASES = {
     "243a8e92": "0.6.0",
     "f6c723a7": "1.0.0",
     "3c3c8051": "1.1.0",
-    "1029a50f": "1.2.0",
+    "db725024": "1.2.0",
 }
 """The version that `licraft status` shows for each released commit.
 
 2594e621 and 12f7ba51 are not listed, because they have the same source as 243a8e92 and f6c723a7.
 """
 
-SOAK_ONLY = ("de368df9", "f6c723a7", "1029a50f")
+SOAK_ONLY = ("de368df9", "f6c723a7", "db725024")
 """The releases that have the same formats as a later release, or as today's code."""
 
 DROPPED_DEPENDENCIES = dict.fromkeys(("8784bca", "1d774c8"), ("uvicorn==0.54.*", "sniffio==1.3.*"))
