@@ -13,7 +13,7 @@ lists the compatibility guarantees.
 
 from __future__ import annotations
 
-LATEST_STATE_VERSION = 8
+LATEST_STATE_VERSION = 9
 """The newest state version that this release can read. It also reads all older versions."""
 
 

@@ -35,8 +35,8 @@ RELEASES = {
 2594e621 and 12f7ba51 are not listed, because they have the same source as 243a8e92 and f6c723a7.
 """
 
-SOAK_ONLY = ("de368df9", "f6c723a7", "db725024")
-"""The releases that have the same formats as a later release, or as today's code."""
+SOAK_ONLY = ("de368df9", "f6c723a7")
+"""The releases that have the same formats as a later release."""
 
 DROPPED_DEPENDENCIES = dict.fromkeys(("8784bca", "1d774c8"), ("uvicorn==0.54.*", "sniffio==1.3.*"))
 """What a release needs in addition to today's development environment."""
