@@ -6,6 +6,7 @@ Every `licraft exec` imports this module, so keep the imports minimal.
 from __future__ import annotations
 
 import ctypes
+import math
 import os
 import signal
 import sys
@@ -24,6 +25,11 @@ _PARENT_VARIABLE = "_LICRAFT_PARENT_PID"
 _PARENT_POLL_INTERVAL_S = 0.5
 _SIGNAL_POLL_INTERVAL_S = 0.02
 _MACOS_OPEN_MAX = 10_240  # sys/syslimits.h
+
+_SignalSet = ctypes.c_uint64 * 16  # sigset_t
+_SignalInfo = ctypes.c_int * 32  # siginfo_t
+_SENDER_PID_INDEX = 4 if sys.maxsize > 2**32 else 3  # After three ints, aligned like a pointer.
+_Timespec = ctypes.c_long * 2
 
 
 class ReceivedSignal:
@@ -49,15 +55,22 @@ def prepare_to_wait_for_signals() -> None:
 
 
 def wait_for_signal(numbers: Collection[int], timeout_s: float) -> ReceivedSignal | None:
-    """Receive one of the blocked signals `numbers`, or return None after `timeout_s`.
+    """Receive one of the blocked signals `numbers`, or return None within `timeout_s`.
 
-    Call this from the main thread. On macOS, which has neither sigtimedwait(2) nor a parent-death
-    signal, it polls, and also returns None as soon as the parent process exits.
+    Call this from the main thread. It may return None early if the process is stopped and
+    continued. On macOS, which has neither sigtimedwait(2) nor a parent-death signal, it polls, and
+    also returns None as soon as the parent process exits.
     """
     if sys.platform != "linux":
         return _poll_for_signal(numbers, timeout_s)
-    info = signal.sigtimedwait(numbers, max(0.0, timeout_s))
-    return None if info is None else ReceivedSignal(info.si_signo, info.si_pid)
+    # `signal.sigtimedwait` returns uninitialized memory, which can read as any signal, if the
+    # process is stopped until after the timeout.
+    libc, wanted, info = _load_libc(), _SignalSet(), _SignalInfo()
+    for number in numbers:
+        libc.sigaddset(wanted, number)
+    timeout = _Timespec(*divmod(math.ceil(max(0.0, timeout_s) * 1e9), 10**9))
+    received = libc.sigtimedwait(wanted, info, timeout)
+    return ReceivedSignal(received, info[_SENDER_PID_INDEX]) if received > 0 else None
 
 
 def _poll_for_signal(numbers: Collection[int], timeout_s: float) -> ReceivedSignal | None:

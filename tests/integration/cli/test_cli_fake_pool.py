@@ -24,6 +24,7 @@ from licraft.licensing.codes import make_code, read_code
 from licraft.licensing.keys import write_keys
 from licraft.licensing.license_file import write_license_file
 from licraft.schema.fields import MAX_LICENSE_BYTES
+from licraft.util.portable.processes import wait_for_signal
 
 ROOT = Path(__file__).parents[3]
 GRANT, BEAT, CHECKIN = "/v1/authorizations", "/v1/heartbeats", "/v1/checkins"
@@ -508,15 +509,15 @@ def test_exec_terminates_the_command_when_the_seat_is_lost(pool):
 def test_exec_reacts_to_a_lost_seat_without_polling(pool, monkeypatch):
     """A lost seat wakes `licraft exec` immediately, not when the seat would have expired."""
     monkeypatch.setattr("licraft.cli.exec.runner.SEAT_POLL_INTERVAL_S", 60.0)
-    sigtimedwait, timed_out = signal.sigtimedwait, []
+    timed_out = []
 
     def recording_wait(signals, timeout_s):
-        info = sigtimedwait(signals, timeout_s)
+        info = wait_for_signal(signals, timeout_s)
         if info is None:
             timed_out.append(timeout_s)
         return info
 
-    monkeypatch.setattr(signal, "sigtimedwait", recording_wait)
+    monkeypatch.setattr("licraft.cli.exec.runner.wait_for_signal", recording_wait)
     alpha = pool.members[0]
     pool.ttl = 20.0
     alpha.plan(GRANT, Reply(201, lambda body: {**alpha.authorization(body), "heartbeat": 1.0}))
