@@ -1,16 +1,10 @@
-# Each target installs what it needs into .venv, so the machine needs only make and
-# Python 3.11 or newer with its venv module. Stamp files prevent repeated installations.
+# Each target installs what it needs into .venv, so the machine needs only make and the Python that
+# .python-version names. Stamp files prevent repeated installations.
 
-# Use the first Python that is new enough and has venv. 3.11 is first because the gate tests it.
-# On RHEL and macOS, python3 is too old.
-PYTHONS := python3.11 python3 python3.12 python3.13 python3.14 python3.15
-# The distribution's 3.11 comes before all others in PATH, if it has the headers that compiling needs.
-# It is optimized, and runs the tests much faster than a plain build such as pyenv's.
-SYSTEM_PYTHON := $(and $(findstring :/usr/bin:,:$(PATH):), \
-  $(wildcard /usr/include/python3.11/Python.h),/usr/bin/python3.11)
-PYTHON ?= $(shell for name in $(SYSTEM_PYTHON) $(PYTHONS); do \
-  $$name -c 'import ensurepip, sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null && \
-  command -v $$name && exit; done; echo python3)
+PYTHON_VERSION := $(shell cat .python-version)
+PYTHON ?= python$(PYTHON_VERSION)
+# The name has the version, so that a .venv of another Python is replaced.
+VENV := .venv/bin/python$(PYTHON_VERSION)
 BIN := .venv/bin
 PIP = $(BIN)/python -m pip install --quiet --disable-pip-version-check
 # Tests and checks use pinned versions, so that a new release of a library cannot change them.
@@ -49,9 +43,13 @@ test-gate: .venv/dev.stamp .venv/bin/uv
 # The tests in virtual time, against the compiled modules of a wheel (see setup.py).
 # The directories only save collection time: the marker, set in tests/conftest.py, selects the tests.
 COMPILED_TESTS ?= tests/property tests/scenario tests/unit/api tests/unit/core tests/unit/server
+# An `await` that mypyc 2.5 has compiled calls throw() with three arguments. Python attributes the
+# warning to the nearest plain module, so only this build, and not a module's name, limits the filter.
+MYPYC_WARNING := -W "ignore:the (type, exc, tb) signature of throw() is deprecated:DeprecationWarning"
 test-compiled: WORKERS = -n 2
 test-compiled: build/compiled.stamp
-	@cd build/compiled && HYPOTHESIS_PROFILE=ci $(PYTEST) -m "compiled and not soak" $(COMPILED_TESTS) $(ARGS)
+	@cd build/compiled && HYPOTHESIS_PROFILE=ci $(PYTEST) $(MYPYC_WARNING) \
+	  -m "compiled and not soak" $(COMPILED_TESTS) $(ARGS)
 
 # Everything that is too slow or too random for .ci/run; ARGS="chaos seeds" runs some parts.
 soak: .venv/dev.stamp .venv/bin/uv
@@ -88,9 +86,7 @@ collect: .venv/dev.stamp
 
 # Pin the newest versions that setup.cfg allows, and those of the archive's runtime.
 constraints: .venv/dev.stamp .venv/bin/uv
-	@# Without this constraint, uv would pin the old cryptography of Intel Macs on all platforms.
-	@echo 'cryptography>=49; sys_platform == "linux"' | $(BIN)/uv pip compile --constraints - \
-	  --quiet --upgrade --universal --python-version 3.11 --no-annotate \
+	@$(BIN)/uv pip compile --quiet --upgrade --universal --python-version $(PYTHON_VERSION) --no-annotate \
 	  --extra dev --extra docs --custom-compile-command "make constraints" -o $(PINS) setup.cfg
 	@$(BIN)/python packaging/archive --update-pins
 
@@ -137,13 +133,12 @@ chaos: .venv/dev.stamp
 
 # Wheels of licraft and its dependencies, for machines without a package index. They match this
 # machine and PYTHON's version; for other machines, see docs/operate/installation.rst.
-# Debian 12's pip needs --use-pep517 to build PySyncObj, which has no wheel.
 WHEELS ?= build/wheels
 
 wheels:
 	@rm -rf build/lib clients/python/build $(WHEELS)/*.whl
 	@$(PYTHON) -m venv --clear build/python
-	@build/python/bin/python -m pip wheel --quiet --disable-pip-version-check --use-pep517 \
+	@build/python/bin/python -m pip wheel --quiet --disable-pip-version-check \
 	  --wheel-dir $(WHEELS) '.[ldap,notify]' $(wildcard ./clients/python)
 	@rm -r build/python
 	@echo "pip install --no-index --find-links $(WHEELS) licraft"
@@ -189,45 +184,46 @@ clean:
 	rm -rf .venv build dist *.egg-info .mypy_cache .ruff_cache .pytest_cache .hypothesis
 	find . -name __pycache__ -type d -prune -exec rm -rf {} +
 
-.venv/bin/python:
-	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11))' || \
-	  { echo "licraft needs Python 3.11 or newer: install it (macOS: brew install python)," \
-	    "or run make PYTHON=/path/to/python3.11" >&2; exit 2; }
+$(VENV):
+	@$(PYTHON) -V 2>/dev/null | grep -qF "Python $(PYTHON_VERSION)." || { \
+	  echo "licraft needs Python $(PYTHON_VERSION), and $(PYTHON) is missing or another version." \
+	    "Install it from python.org, or with: uv python install $(PYTHON_VERSION)"; \
+	  echo "If it is not in PATH, run: make PYTHON=/path/to/python$(PYTHON_VERSION)"; exit 2; } >&2
 	@echo "setting up .venv" >&2
-	@$(PYTHON) -m venv .venv || { rm -rf .venv; \
-	  echo "licraft needs Python's venv module (Debian: apt-get install python3-venv)" >&2; exit 2; }
+	@$(PYTHON) -m venv --clear .venv || { rm -rf .venv; echo "licraft needs Python's venv module" \
+	  "(Debian: apt-get install python$(PYTHON_VERSION)-venv)" >&2; exit 2; }
 
-.venv/bin/uv: | .venv/bin/python
-	@$(PIP) uv==0.13.15
+.venv/bin/uv: .python-version | $(VENV)
+	@$(PIP) uv==0.14.1
 
-.venv/run.stamp: setup.cfg pyproject.toml $(PINS) | .venv/bin/python
+.venv/run.stamp: setup.cfg pyproject.toml $(PINS) | $(VENV)
 	@echo "installing licraft into .venv" >&2
 	@$(INSTALL) -e .
 	@touch $@
 
-.venv/docs.stamp: setup.cfg pyproject.toml $(PINS) | .venv/bin/python
+.venv/docs.stamp: setup.cfg pyproject.toml $(PINS) | $(VENV)
 	@echo "installing licraft and Sphinx into .venv" >&2
 	@$(INSTALL) -e '.[docs]'
 	@touch $@
 
-.venv/sbom.stamp: setup.cfg pyproject.toml $(PINS) | .venv/bin/python
+.venv/sbom.stamp: setup.cfg pyproject.toml $(PINS) | $(VENV)
 	@echo "installing licraft and the CycloneDX library into .venv" >&2
 	@$(INSTALL) -e '.[sbom]'
 	@touch $@
 
 # The tests import few of the installed modules, so Python compiles them on demand. Unlike
 # --no-compile, the variable also applies to the build tools that pip installs.
-.venv/test.stamp: setup.cfg pyproject.toml $(PINS) | .venv/bin/python
+.venv/test.stamp: setup.cfg pyproject.toml $(PINS) | $(VENV)
 	@echo "installing licraft and its test tools into .venv" >&2
 	@PIP_COMPILE=0 $(INSTALL) -e '.[test]'
 	@touch $@ .venv/run.stamp
 
-.venv/dev.stamp: setup.cfg pyproject.toml $(PINS) | .venv/bin/python
+.venv/dev.stamp: setup.cfg pyproject.toml $(PINS) | $(VENV)
 	@echo "installing licraft and its development tools into .venv" >&2
 	@$(INSTALL) -e '.[dev]'
 	@touch $@ .venv/sbom.stamp .venv/test.stamp .venv/run.stamp
 
-.venv/packages.stamp: setup.cfg pyproject.toml $(PINS) | .venv/bin/python
+.venv/packages.stamp: setup.cfg pyproject.toml $(PINS) | $(VENV)
 	@echo "installing licraft and Zig's compiler into .venv" >&2
 	@$(INSTALL) -e '.[packages]'
 	@touch $@

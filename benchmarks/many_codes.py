@@ -197,7 +197,7 @@ class _Customer:
         )
         try:
             return b" 201 " in await asyncio.wait_for(reader.readline(), _TIMEOUT_S)
-        except (TimeoutError, ConnectionError):
+        except TimeoutError, ConnectionError:
             return False
         finally:
             writer.close()

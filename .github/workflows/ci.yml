@@ -26,7 +26,7 @@ jobs:
         # A job may take six hours, so four share the parts of .ci/soak. The gate has no parts.
         parts: >-
           ${{ fromJSON(github.event_name == 'schedule'
-          && '["seeds consistency terms failover properties scenarios model", "chaos proxies leaks", "marked", "pythons newest"]'
+          && '["seeds consistency terms failover properties scenarios model", "chaos proxies leaks", "marked", "fresh newest"]'
           || '[""]') }}
     runs-on: ubuntu-24.04
     timeout-minutes: ${{ github.event_name == 'schedule' && 355 || 90 }}
@@ -38,7 +38,7 @@ jobs:
       - name: Install what the next steps need
         run: |
           apt-get update -qq
-          apt-get install -y -qq --no-install-recommends bzip2 ca-certificates git make python3-venv
+          apt-get install -y -qq --no-install-recommends bzip2 ca-certificates git
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - uses: actions/checkout@v7
         with:
@@ -53,7 +53,8 @@ jobs:
       - if: matrix.parts == ''
         run: .ci/run
       - if: matrix.parts != ''
-        run: make soak ARGS="${{ matrix.parts }}"
+        shell: bash
+        run: .ci/install soak && . .ci/environment && make soak ARGS="${{ matrix.parts }}"
       - if: matrix.parts == 'marked'
         run: make rpm && make rpm ARCH=aarch64
       - if: matrix.parts == 'marked'
@@ -81,8 +82,8 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@v7
         with:
-          python-version: "3.14"
-      - run: make .venv/run.stamp PYTHON=python
+          python-version-file: .python-version
+      - run: make .venv/run.stamp
       - run: .venv/bin/python .ci/smoke.py demo readme workstation
 
   windows-zip:
@@ -94,12 +95,12 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@v7
         with:
-          python-version: "3.13"
+          python-version-file: .python-version
       - uses: mamba-org/setup-micromamba@v3
         with:
           init-shell: none
           generate-run-shell: false
-      - run: make archive SYSTEM=windows PYTHON=python
+      - run: make archive SYSTEM=windows
       - uses: actions/upload-artifact@v7
         with:
           name: windows-zip
@@ -117,7 +118,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@v7
         with:
-          python-version: "3.13"
+          python-version-file: .python-version
       - run: python -m pip install --constraint .ci/constraints.txt .
       - uses: actions/download-artifact@v7
         with:
@@ -134,6 +135,6 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@v7
         with:
-          python-version: "3.12"
-      - run: make test PYTHON=python ARGS="-q tests/contract tests/unit/core tests/unit/replication"
+          python-version-file: .python-version
+      - run: make test ARGS="-q tests/contract tests/unit/core tests/unit/replication"
       - run: .venv/bin/python .ci/smoke.py demo readme workstation

@@ -218,7 +218,7 @@ def user_and_system_cpu_s(pids: Sequence[int]) -> tuple[float, float]:
     for stat in Path("/proc").glob("[0-9]*/stat"):
         try:
             fields = stat.read_text("utf-8", "replace").rpartition(")")[2].split()
-        except (FileNotFoundError, ProcessLookupError):
+        except FileNotFoundError, ProcessLookupError:
             continue
         pid = int(stat.parent.name)
         own, kernel, own_of_ended, kernel_of_ended = map(int, fields[11:15])

@@ -514,7 +514,7 @@ def poll_until(what: str, condition: Callable[[], bool]) -> None:
         try:
             if condition():
                 return
-        except (httpx.HTTPError, ValueError, KeyError):
+        except httpx.HTTPError, ValueError, KeyError:
             pass  # not up yet
         time.sleep(0.05)
     sys.exit(f"not ready within {READY_WITHIN_S:.0f} s: {what}")

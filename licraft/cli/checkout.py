@@ -104,7 +104,7 @@ def _hold_seats(
         try:
             _print_held_seats(pool_options, seats)
             seat = _wait_until_lost(seats, lost)
-        except (KeyboardInterrupt, SystemExit):
+        except KeyboardInterrupt, SystemExit:
             return OK
         report_lost_seat(seat, pool_options.as_json)
         return DENIED

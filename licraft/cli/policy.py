@@ -273,7 +273,7 @@ def sync(pool_options: PoolOptions, accept: tuple[str, ...], retry_password: boo
 def _fetch_ldap_groups(client: Client) -> LdapGroupList:
     try:
         return client.ldap_groups()
-    except (NotAuthorized, PoolUnavailable):
+    except NotAuthorized, PoolUnavailable:
         raise
     except ClientError as error:
         raise CommandError(

@@ -181,7 +181,7 @@ def load_private_key(path: Path, passphrase: str | None = None) -> VendorPrivate
         password = _encode_passphrase(passphrase)
     try:
         key = serialization.load_pem_private_key(text.encode(), password)
-    except (ValueError, TypeError, UnsupportedAlgorithm):
+    except ValueError, TypeError, UnsupportedAlgorithm:
         if password is None:
             raise LicenseError(f"{path} is damaged: its private key cannot be read") from None
         # Decryption fails in the same way for a wrong passphrase and for a damaged file.
@@ -216,7 +216,7 @@ def load_public_keys(path: Path) -> list[VendorPublicKey]:
     for block in others or [first]:
         try:
             key = serialization.load_pem_public_key((_PUBLIC_BEGIN + block).encode())
-        except (ValueError, UnsupportedAlgorithm):
+        except ValueError, UnsupportedAlgorithm:
             raise LicenseError(f"{path} is damaged: its public key cannot be read") from None
         if not isinstance(key, Ed25519PublicKey):
             raise LicenseError(

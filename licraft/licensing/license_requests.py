@@ -40,5 +40,5 @@ def _find_history(line: str, source: str) -> PoolHistory:
         return parse_history_lines("\n".join(_INSTANCE.findall(line)))
     try:
         return validate_history(json.JSONDecoder().raw_decode(line, start.end())[0])
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         raise LicenseError(f"{source} is truncated or damaged: ask for it again") from None

@@ -85,7 +85,7 @@ def _find_statements(text: str) -> list[VerifiedStatement]:
     while start := _START.search(text, end):
         try:
             document, end = decoder.raw_decode(text, start.start())
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             raise LicenseError(f"the statement is truncated or damaged: {_RESEND}") from None
         found.append(_verify_document(document))
     if not found:
@@ -141,7 +141,7 @@ def _verify_document(document: dict[str, Any]) -> VerifiedStatement:
         message = _encode_message(fields)
         key = Ed25519PublicKey.from_public_bytes(decode_base64url(signed.statement.pool_key))
         key.verify(decode_base64url(signed.signature), message)
-    except (ValueError, msgspec.ValidationError, RecursionError, InvalidSignature):
+    except ValueError, msgspec.ValidationError, RecursionError, InvalidSignature:
         raise LicenseError(
             f"the signature does not match, so the statement was edited or damaged: {_RESEND}"
         ) from None

@@ -72,7 +72,7 @@ def read_update_file(text: str, vendor: VendorPublicKey, pool_key: str) -> list[
     try:
         packed = SecretBox(_derive(b"key", vendor, pool_key)).decrypt(base64.b64decode(body))
         codes = unpacker.decompress(packed, MAX_UPDATE_BYTES + 1).decode("ascii")
-    except (CryptoError, ValueError, zlib.error):
+    except CryptoError, ValueError, zlib.error:
         raise LicenseError("the file is damaged") from None
     if len(codes) > MAX_UPDATE_BYTES:
         raise LicenseError(f"the file's codes have more than {MAX_UPDATE_BYTES} bytes")

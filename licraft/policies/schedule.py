@@ -114,7 +114,7 @@ def parse_time_zone(name: object) -> tzinfo:
     """Return the time zone for a name such as Europe/Berlin. Raises ValueError."""
     try:
         return ZoneInfo(str(name)) if name is not None else UTC
-    except (KeyError, ValueError, OSError):
+    except KeyError, ValueError, OSError:
         raise ValueError(f"`{name}` is not a time zone: use a name such as Europe/Berlin") from None
 
 

@@ -362,7 +362,7 @@ class PeerConnection(asyncio.Protocol):
         """Validate the peer's hello, and either accept the peer or close the connection."""
         try:
             hello = _hello_decoder.decode(body)
-        except (msgspec.MsgspecError, UnicodeDecodeError):
+        except msgspec.MsgspecError, UnicodeDecodeError:
             self.close("its hello is malformed")
             return
         # Certificates and addresses belong to the server name, whatever its generation.

@@ -378,7 +378,7 @@ class PeerTransport(Transport):  # type: ignore[misc]  # PySyncObj has no types
             async with asyncio.timeout(timeout_s):
                 connection = await self._open_peer_connection(server, check=True)
                 await connection.lost
-        except (OSError, TimeoutError):
+        except OSError, TimeoutError:
             if connection is not None:
                 connection.close("it did not answer a check in time")
             return None

@@ -193,7 +193,7 @@ def _read_json(text: str, source: str) -> list[str]:
             case _:
                 raise ValueError
         return list(map(parse_user_name, names))
-    except (ValueError, TypeError, KeyError, AttributeError, RecursionError):
+    except ValueError, TypeError, KeyError, AttributeError, RecursionError:
         expected = "an array of names, or the output of `licraft named-users list FEATURE --json`"
         raise TextError(f"expected {expected}", source) from None
 

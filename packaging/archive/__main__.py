@@ -178,7 +178,7 @@ def build_linux_tree(top: Path, scratch: Path, options: argparse.Namespace) -> N
     if architecture != platform.machine():
         runtime.create_environment(scratch / platform.machine(), runtime.LINUX[platform.machine()])
     python = scratch / platform.machine() / runtime.PYTHON
-    runtime.copy_runtime(prefix, top / "runtime")
+    runtime.copy_runtime(prefix, top / "runtime", runtime.LINUX[architecture])
 
     source = scratch / "source"
     site = top / SITE_PACKAGES
@@ -206,15 +206,15 @@ def build_windows_tree(top: Path, scratch: Path, options: argparse.Namespace) ->
     add_vendor_keys(top / VENDOR_KEY_DIR, options.vendor_key)
     write_readme(top / "README.txt")
     packages = runtime.create_environment(scratch / "windows", windows.TARGET)
-    # The same Python for Linux selects the wheels and compiles the bytecode.
-    runtime.create_environment(scratch / "host", runtime.LINUX[platform.machine()])
-    python = scratch / "host" / runtime.PYTHON
+    runtime.create_environment(scratch / "host", windows.HOST)
+    python = scratch / "host/bin/python3"
     windows.copy_runtime(scratch / "windows", top / "runtime")
     windows.write_launchers(top / "bin", python, scratch / "distlib")
 
     source = scratch / "source"
     site = top / "runtime" / windows.SITE_PACKAGES
     copy_sources(source)
+    windows.allow_runtime(source)
     target = "--python-platform=x86_64-pc-windows-msvc"
     install_wheels(python, site, target, f"licraft[ldap,notify] @ {source.as_uri()}")
     components = [*licenses.list_conda_components(packages, site)]
@@ -278,7 +278,7 @@ def main() -> None:
     with tempfile.TemporaryDirectory(prefix="licraft-archive-") as directory:
         scratch = Path(directory)
         if options.update_pins:
-            for environment in (*runtime.LINUX.values(), windows.TARGET):
+            for environment in (*runtime.LINUX.values(), windows.TARGET, windows.HOST):
                 runtime.update_pins(scratch / "unused", environment)
             return
         if options.rpm:

@@ -8,15 +8,15 @@ from typing import Any, NamedTuple
 
 from tools import HERE, BuildError, name_gnu_tool, run
 
-PYTHON_VERSION = "3.13"
-"""It gets security updates until October 2029."""
+PYTHON_VERSION = "3.15"
+"""It gets security updates until October 2031."""
 GLIBC_MINOR = 28
-CONDA_PLATFORMS = {"x86_64": "linux-64", "aarch64": "linux-aarch64"}
 STDLIB = f"lib/python{PYTHON_VERSION}"
 PYTHON = f"bin/python{PYTHON_VERSION}"
 
 _LIBRARIES = {
     "bzip2": ["libbz2.so.1.0"],
+    "icu": ["libicudata.so.78", "libicui18n.so.78", "libicuuc.so.78"],
     "libexpat": ["libexpat.so.1"],
     "libffi": ["libffi.so.8"],
     "libgcc": ["libgcc_s.so.1"],
@@ -28,6 +28,7 @@ _LIBRARIES = {
     "libzlib": ["libz.so.1"],
     "openssl": ["libcrypto.so.3", "libssl.so.3"],
     "python": [],
+    "zstd": ["libzstd.so.1"],
 }
 """The packages in the archive, and their shared libraries."""
 FILE_PATTERNS = {
@@ -56,8 +57,9 @@ class Environment(NamedTuple):
 
 
 LINUX = {
-    architecture: Environment(architecture, platform, PYTHON_VERSION, {*_LIBRARIES})
-    for architecture, platform in CONDA_PLATFORMS.items()
+    "x86_64": Environment("x86_64", "linux-64", PYTHON_VERSION, {*_LIBRARIES} - {"icu"}),
+    # For ARM, every build of SQLite that this Python accepts needs ICU.
+    "aarch64": Environment("aarch64", "linux-aarch64", PYTHON_VERSION, {*_LIBRARIES}),
 }
 
 
@@ -91,7 +93,9 @@ def _find_small_sqlite(platform: str) -> str:
 
 def update_pins(scratch: Path, environment: Environment) -> None:
     """Pin the newest packages of an environment."""
-    wanted = [f"python={environment.python_version}", _find_small_sqlite(environment.platform)]
+    wanted = [f"python={environment.python_version}"]
+    if "icu" not in environment.packages:
+        wanted.append(_find_small_sqlite(environment.platform))
     wanted += environment.packages & {"libstdcxx"}  # Python itself does not depend on it.
     plan = json.loads(_run_micromamba(scratch, environment, "--dry-run", "--json", *wanted))
     linked = plan["actions"]["LINK"]
@@ -113,12 +117,12 @@ def create_environment(prefix: Path, environment: Environment) -> list[dict[str,
     return packages
 
 
-def copy_runtime(prefix: Path, runtime: Path) -> None:
+def copy_runtime(prefix: Path, runtime: Path, environment: Environment) -> None:
     """Copy the parts of a conda environment that licraft needs, without symbolic links."""
     unused = shutil.ignore_patterns(*UNUSED_MODULES.split())
     shutil.copytree(prefix / STDLIB, runtime / STDLIB, ignore=unused)
-    for names in _LIBRARIES.values():
-        for name in names:
+    for package in environment.packages:
+        for name in _LIBRARIES[package]:
             shutil.copy(prefix / "lib" / name, runtime / "lib")
     (runtime / "bin").mkdir()
     shutil.copy(prefix / PYTHON, runtime / "bin/python3")

@@ -78,8 +78,7 @@ EMBEDDED = [
     Embedded("generic/libyaml", "MIT", r"/yaml/_yaml\.", r"\0(0\.\d\.\d+)\0"),
     Embedded("generic/llhttp", "MIT", r"/httptools/parser/parser\..*(so|pyd)$"),
     Embedded("generic/msvcp140", "LicenseRef-MicrosoftVisualCpp", r"/numpy\.libs/msvcp140"),
-    Embedded("generic/openblas", "BSD-3-Clause", _OPENBLAS,
-             r"OpenBLAS (\d[\d.]*\d)", r"/numpy/__config__\.py$"),
+    Embedded("generic/openblas", "BSD-3-Clause", _OPENBLAS, r"OpenBLAS (\d[\d.]*\d) "),
 
     Embedded("generic/libsodium", "ISC", _C_CLIENT, r"==== libsodium (\S+)", _OTHERS),
     Embedded("generic/mingw-w64", "ZPL-2.1", r"/licraft\.dll$", r"==== MinGW-w64 (\S+)", _OTHERS),
@@ -104,7 +103,7 @@ UNSTATED_VERSIONS = {
     "generic/llhttp": {"httptools-0.9.0": "9.4.3"},
     "generic/http-parser": {"httptools-0.9.0": "2.9.4"},
     # What `ilaver` in the wheel's OpenBLAS returns.
-    "generic/lapack": {"numpy-2.3.5": "3.12.0"},
+    "generic/lapack": {"numpy-2.6.0": "3.12.0"},
 }
 """The versions that no text in a download states, by the wheel that contains the library."""
 

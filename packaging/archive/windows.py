@@ -10,6 +10,8 @@ from pathlib import Path
 import runtime
 from tools import BuildError, install_wheels, run
 
+PYTHON_VERSION = "3.14"
+"""conda-forge has no 3.15 for Windows. ruff.toml keeps licraft/ within this version's syntax."""
 SITE_PACKAGES = "Lib/site-packages"
 
 _LIBRARIES = {
@@ -23,12 +25,15 @@ _LIBRARIES = {
     "openssl": ["libcrypto-3-x64.dll", "libssl-3-x64.dll"],
     "python": [],
     "vc14_runtime": ["vcruntime140.dll", "vcruntime140_1.dll"],
+    "zstd": ["zstd.dll"],
 }
 FILE_PATTERNS = {
     **{name: [f"runtime/{file}" for file in files] for name, files in _LIBRARIES.items()},
     "python": ["runtime/python*", "runtime/venvlauncher.exe", "runtime/DLLs/*"],
 }
-TARGET = runtime.Environment("windows", "win-64", runtime.PYTHON_VERSION, {*_LIBRARIES})
+TARGET = runtime.Environment("windows", "win-64", PYTHON_VERSION, {*_LIBRARIES})
+HOST = runtime.LINUX["x86_64"]._replace(name="windows-host", python_version=PYTHON_VERSION)
+"""The same Python for Linux, which selects the wheels and compiles the bytecode."""
 
 _SYSTEM_DLL = re.compile(
     r"(api-ms-win-(core|crt)-.*|advapi32|bcrypt|bcryptprimitives|crypt32|iphlpapi|kernel32|ntdll"
@@ -70,7 +75,7 @@ def copy_runtime(prefix: Path, target: Path) -> None:
     unused = shutil.ignore_patterns(*runtime.UNUSED_MODULES.split(), *others)
     for name in ("DLLs", "Lib"):
         shutil.copytree(prefix / name, target / name, ignore=unused)
-    stem = f"python{runtime.PYTHON_VERSION.replace('.', '')}"
+    stem = f"python{PYTHON_VERSION.replace('.', '')}"
     for name in ("python.exe", "python3.dll", f"{stem}.dll"):
         shutil.copy(prefix / name, target)
     # Setup puts this next to its copy of the launcher, and points it at the current release.
@@ -94,6 +99,12 @@ def _relocate_openssl_plugins(library: Path) -> None:
     if not count or len(content) != library.stat().st_size:
         raise BuildError(f"cannot replace the plugin directories in {library.name}")
     library.write_bytes(content)
+
+
+def allow_runtime(source: Path) -> None:
+    """Let a copy of licraft's sources install on the runtime's version of Python."""
+    file = source / "setup.cfg"
+    file.write_text(re.sub(r"(?<=python_requires = >=)\S+", PYTHON_VERSION, file.read_text()))
 
 
 def remove_development_files(site: Path) -> None:

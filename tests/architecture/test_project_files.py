@@ -76,18 +76,27 @@ def test_the_workflow_runs_each_part_of_the_soak_once():
     assert sorted(re.findall(r"\w+", jobs)) == sorted(parts.split())
 
 
-def test_make_finds_each_supported_python_beside_an_older_python3(tmp_path):
-    make = shutil.which("make")
-    (tmp_path / "python3").symlink_to(shutil.which("false"))
-    versions = re.findall(r"Python :: (3\.\d+)", (ROOT / "setup.cfg").read_text())
-    assert versions
-    for version in versions:
-        python = tmp_path / f"python{version}"
-        python.symlink_to(shutil.which("true"))
-        command = [make, "--dry-run", "--always-make", "-C", ROOT, ".venv/bin/python"]
-        done = subprocess.run(command, env={"PATH": str(tmp_path)}, capture_output=True, text=True)
-        assert f"{python} -m venv" in done.stdout
-        python.unlink()
+def test_the_project_files_name_one_version_of_python():
+    version = (ROOT / ".python-version").read_text().strip()
+    for name, line in {
+        "setup.cfg": f"python_requires = >={version}",
+        "mypy.ini": f"python_version = {version}",
+        "ruff.toml": f'target-version = "py{version.replace(".", "")}"',
+        "packaging/archive/runtime.py": f'PYTHON_VERSION = "{version}"',
+    }.items():
+        assert line in (ROOT / name).read_text().splitlines(), name
+
+
+@pytest.mark.parametrize("python", ["./older", "./missing"])
+def test_make_says_which_python_to_install(tmp_path, python):
+    for name in ("Makefile", ".python-version"):
+        shutil.copy(ROOT / name, tmp_path)
+    (tmp_path / "older").write_text("#!/bin/sh\necho Python 3.11.2\n")
+    (tmp_path / "older").chmod(0o755)
+    command = ["make", ".venv/bin/uv", f"PYTHON={python}"]
+    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True)
+    assert done.returncode == 2
+    assert f"uv python install {(ROOT / '.python-version').read_text()}" in done.stderr
 
 
 def test_the_arguments_of_make_test_are_not_those_of_what_it_runs(tmp_path):

@@ -43,7 +43,7 @@ SWEPT = ("test_sweep[0]", "test_sweep[4]", "test_sweep[8]")
 def make(tmp_path):
     """Run a target of our Makefile, with our pytest settings, on one sample test module."""
     (tmp_path / "tests").mkdir()
-    for name in ("Makefile", "setup.cfg", "tests/conftest.py"):
+    for name in (".python-version", "Makefile", "setup.cfg", "tests/conftest.py"):
         shutil.copy(ROOT / name, tmp_path / name)
     (tmp_path / QUICK_LIST).write_text("# A comment.\ntests/test_sample.py\n")
     environ = {name: value for name, value in os.environ.items() if "PYTEST_" not in name}

@@ -132,7 +132,7 @@ def audit_faults(pool: ChaosPool) -> list[str]:
     )
     try:
         faults = [str(fault) for fault in json.loads(done.stdout)["faults"]]
-    except (ValueError, KeyError):
+    except ValueError, KeyError:
         return [f"licraft audit verify: exit status {done.returncode}: {done.stderr.strip()}"]
     return faults[:_MAX_SHOWN]
 
@@ -167,5 +167,5 @@ def log_faults(name: str, text: str, *, disk_was_full: bool) -> list[str]:
 def _is_error_line(line: str) -> bool:
     try:
         return json.loads(line)["level"] in ("error", "critical")
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         return True

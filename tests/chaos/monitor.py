@@ -98,5 +98,5 @@ def _get(http: httpx.Client, path: str) -> Any:
     try:
         answer = http.get(path)
         return answer.json() if answer.status_code == httpx.codes.OK else None
-    except (httpx.TransportError, ValueError):
+    except httpx.TransportError, ValueError:
         return None

@@ -190,7 +190,7 @@ def replicate_large_command(guarded: bool, directory: Path, size: int) -> tuple[
             ]
         try:
             deliver_messages(leader, follower)
-        except (EOFError, TypeError, ValueError, pickle.UnpicklingError):
+        except EOFError, TypeError, ValueError, pickle.UnpicklingError:
             failures += 1
         deliver_messages(follower, leader)
     return follower.terms, failures

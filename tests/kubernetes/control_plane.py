@@ -113,7 +113,7 @@ class ControlPlane(ExitStack):
     def _is_ready(self):
         try:
             return self.request("GET", "/readyz")[0] == 200
-        except (OSError, HTTPException):
+        except OSError, HTTPException:
             return False
 
     def _write_files(self):

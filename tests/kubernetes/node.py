@@ -202,7 +202,7 @@ class Pod:
                 connection.request("GET", path, headers=headers or {})
                 response = connection.getresponse()
                 return response.status, response.read()
-        except (OSError, HTTPException):
+        except OSError, HTTPException:
             return 0, b""
 
     def _schedule(self):

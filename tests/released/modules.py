@@ -189,7 +189,7 @@ def _arguments(value: Any, bound: bool = False) -> str:
     """`(feature, count=1, *, wait=0.0)`: Python, without annotations."""
     try:
         signature = inspect.signature(value)
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         return "(*args, **kwargs)"
     plain = [
         parameter.replace(annotation=parameter.empty, default=_Text.of(parameter.default))

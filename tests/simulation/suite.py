@@ -247,7 +247,7 @@ def _commit() -> str:
             check=True,
             cwd=Path(__file__).parent,
         )
-    except (OSError, subprocess.CalledProcessError):
+    except OSError, subprocess.CalledProcessError:
         return "unknown"
     return found.stdout.strip()
 

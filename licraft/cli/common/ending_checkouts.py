@@ -31,7 +31,7 @@ def announce_ending(
     """Print the selected checkouts by feature. Return False if there are certainly none."""
     try:
         lists = [each.fetch(client, "checkouts", site) for each in filters]
-    except (Denied, InvalidRequest):
+    except Denied, InvalidRequest:
         return True  # The change itself reports an unknown name.
     except PoolUnavailable:
         print_message("the affected checkouts cannot be listed")

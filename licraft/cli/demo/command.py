@@ -515,7 +515,7 @@ def _is_server_ready(settings: Settings) -> bool:
     try:
         http.request("GET", "/readyz")
         return http.getresponse().status == 200
-    except (OSError, HTTPException):
+    except OSError, HTTPException:
         return False
     finally:
         http.close()

@@ -207,7 +207,7 @@ def _check_backup_replaceable(file: Path, new: Backup, usage_from: datetime) -> 
     """Raise CommandError unless `file` is an earlier backup of the same pool."""
     try:
         old = read_backup(file)
-    except (SettingsError, CommandError):
+    except SettingsError, CommandError:
         raise CommandError(
             f"{file} was not replaced: it is not a readable backup. Save under another name, or"
             " use --force"

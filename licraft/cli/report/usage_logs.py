@@ -314,7 +314,7 @@ def _fetch_log_parts(
         # Finish this download before starting another: a server sends only two at a time.
         listing = _stream_lines(pool_options, url, "/v1/usage/summaries", query)
         files = [(f.file, decode_summary(f.summary)) for lines in listing for f in decode(lines)]
-    except (LicraftError, msgspec.MsgspecError):
+    except LicraftError, msgspec.MsgspecError:
         files = []  # Earlier releases have no summaries. Any other error recurs below.
     if not any(stored for _, stored in files):
         yield LogPart(_stream_lines(pool_options, url, "/v1/usage", query))

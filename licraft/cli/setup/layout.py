@@ -77,7 +77,7 @@ def read_record(directory: Path) -> SetupRecord:
         return msgspec.json.decode(path.read_bytes(), type=SetupRecord)
     except FileNotFoundError:
         return SetupRecord()
-    except (msgspec.MsgspecError, ValueError):
+    except msgspec.MsgspecError, ValueError:
         raise CommandError(f"{path} is damaged: delete it, and repeat setup") from None
 
 

@@ -270,7 +270,7 @@ def _set_damaged_files_aside(directory: Path) -> None:
     for path in (directory / SETUP_RECORD_FILE, *list_configuration_files(directory)):
         try:
             read_record(directory) if path.name == SETUP_RECORD_FILE else load_settings(path, {})
-        except (CommandError, SettingsError):
+        except CommandError, SettingsError:
             own_files.set_aside(path)
 
 
@@ -298,7 +298,7 @@ def restore_state(layout: Layout, ttl_s: float | None, *, now: bool) -> None:
     view = ManagedPool(layout.pool, None).view
     try:
         run_command(restore, record.restoring, *arguments)
-    except (CommandError, SettingsError):
+    except CommandError, SettingsError:
         # An earlier run has finished the restore, or the administrator has installed a license.
         if not (view and view.license.sequence):
             raise

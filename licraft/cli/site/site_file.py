@@ -73,7 +73,7 @@ def _parse_site_file(path: str) -> SiteFile:
         return msgspec.json.decode(_unpack(blocks.pop()) if blocks else text, type=SiteFile)
     except msgspec.ValidationError as error:
         raise CommandError(f"{name} is not a valid site file: {error}") from None
-    except (ValueError, zlib.error, msgspec.DecodeError, RecursionError):
+    except ValueError, zlib.error, msgspec.DecodeError, RecursionError:
         raise CommandError(f"{name} is damaged: {_COPY_AGAIN}") from None
 
 
@@ -110,6 +110,6 @@ def read_ca_certificates(path: Path) -> str:
         )
     try:
         create_outgoing_context(pem, system_cas=False)
-    except (ValueError, TypeError, ssl.SSLError):
+    except ValueError, TypeError, ssl.SSLError:
         raise CommandError(f"{path} has no valid CA certificate in PEM format") from None
     return pem

@@ -116,7 +116,7 @@ class _TopApp:
     def _resume(self) -> None:
         try:
             self._terminal.enter_full_screen()
-        except (OSError, termios.error):  # SIGCONT comes with SIGHUP.
+        except OSError, termios.error:  # SIGCONT comes with SIGHUP.
             self._quit(_HANGUP_STATUS)
         self._changed.set()
 

@@ -78,7 +78,7 @@ class Terminal:
                 self._console.show_cursor(True)
                 self._console.set_alt_screen(False)
                 termios.tcsetattr(self.input, termios.TCSADRAIN, before)
-            except (OSError, termios.error):
+            except OSError, termios.error:
                 pass  # The terminal is gone.
 
     def size(self) -> tuple[int, int]:

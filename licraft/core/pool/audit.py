@@ -108,7 +108,7 @@ def parse_audit_line(text: str) -> AuditRecord | AuditGap:
         plain = json.loads(text)
         read = _parse_gap(plain) if "gap" in plain else _parse_record(plain)
         same = read.to_line() == text
-    except (ValueError, TypeError, KeyError, RecursionError):
+    except ValueError, TypeError, KeyError, RecursionError:
         raise AuditLineError(
             "not a valid audit record: the line was altered or truncated"
         ) from None

@@ -69,7 +69,7 @@ class CalendarAggregator:
     ) -> FeatureUsage:
         """Aggregate one feature's timeline into its entry of the usage report."""
         week = sum_by_index(self._week_hours, timeline.seat_ms_by_hour, 168).tolist()
-        days = max_by_index(self._days, timeline.peak_by_hour, self._days.max() + 1)
+        days = max_by_index(self._days, timeline.peak_by_hour, int(self._days.max()) + 1)
         wanted = np.maximum(days, max_by_index(self._days, timeline.peak_demand_by_hour, len(days)))
         demand = timeline.demand
         today = licensed[0][1]

@@ -228,7 +228,7 @@ class _Sweep:
         self._edges = edges - edges[0]
         """The number of deltas before each hour, and after the last hour."""
         self._changes = (self._deltas >> 1 & _CHANGE_MASK) - _ZERO
-        self._levels = np.cumsum(np.concatenate(([level], self._changes, [0])))
+        self._levels: Integers = np.cumsum(np.concatenate(([level], self._changes, [0])))
         """The seats before the first delta and after each delta. `reduceat` needs one item more."""
         self.final_level = int(self._levels[-1])
 

@@ -360,7 +360,7 @@ class UsageTables:
             return rows
         names, of_client = self.product_index
         is_selected = of_client[rows.client] == names.index(product)
-        return type(rows)(*(column[is_selected] for column in rows))
+        return type(rows)._make(column[is_selected] for column in rows)
 
     def _read(self, parts: Iterable[_Part], table: str, feature: str, name: str) -> Integers:
         """Return a feature's values in one column of a table, from all of `parts`."""

@@ -130,14 +130,14 @@ class UsageLogReader:
         """Decode a batch of complete log lines into events, skipping corrupt lines."""
         try:
             return _decoder.decode_lines(batch)
-        except (msgspec.MsgspecError, UnicodeDecodeError):
+        except msgspec.MsgspecError, UnicodeDecodeError:
             return list(self._decode_line_by_line(batch))
 
     def _decode_line_by_line(self, batch: bytes) -> Iterator[UsageEvent]:
         for line in batch.splitlines():
             try:
                 yield _decoder.decode(line)
-            except (msgspec.MsgspecError, UnicodeDecodeError):
+            except msgspec.MsgspecError, UnicodeDecodeError:
                 self.damaged += 1
 
     def read(self, logs: Sequence[Iterable[bytes]]) -> Iterator[UsageEvent]:

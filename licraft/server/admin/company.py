@@ -176,7 +176,7 @@ class CompanyHandlers:
                 continue
             try:
                 results.found[name] = label(name, msgspec.json.decode(outcome.body, type=kind))
-            except (msgspec.DecodeError, ValueError, RecursionError):
+            except msgspec.DecodeError, ValueError, RecursionError:
                 results.unreached.append(UnreachedSite(name, NO_RESPONSE))
             await asyncio.sleep(0)  # Yield so that checkouts are not delayed.
         return results
@@ -240,7 +240,7 @@ class CompanyHandlers:
                     return _restate_error(site, msgspec.json.decode(outcome.body, type=Problem))
                 self._queries.clear()
                 return msgspec.json.decode(outcome.body, type=kind)
-            except (msgspec.DecodeError, ValueError, RecursionError):
+            except msgspec.DecodeError, ValueError, RecursionError:
                 outcome = UnreachedSite(site, NO_RESPONSE)
         if outcome.reason != NO_RESPONSE or isinstance(operation, DescribeHolder):
             return _unreached_error(outcome)

@@ -77,7 +77,7 @@ def is_signed_by(public_key: str, message: bytes, signature: str) -> bool:
         if (len(key), len(signed)) != (_SEED_BYTES, crypto_sign_BYTES):
             return False
         crypto_sign_open(signed + message, key)
-    except (ValueError, CryptoError):
+    except ValueError, CryptoError:
         return False
     return True
 

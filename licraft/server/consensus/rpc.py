@@ -106,7 +106,7 @@ class PeerRpc:
         """Like `call`, but return None if the server is unreachable or its response is invalid."""
         try:
             return await self.call(server, rpc, request, timeout_s)
-        except (PeerUnreachable, msgspec.MsgspecError):
+        except PeerUnreachable, msgspec.MsgspecError:
             return None
 
     def register(

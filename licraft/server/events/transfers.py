@@ -125,6 +125,6 @@ def _read_transfer(event: PoolEvent) -> SeatTransfer:
 def _are_close(first: str, second: str) -> bool:
     try:
         gap = datetime.fromisoformat(second) - datetime.fromisoformat(first)
-    except (TypeError, ValueError):  # A damaged line of the usage log.
+    except TypeError, ValueError:  # A damaged line of the usage log.
         return False
     return abs(gap.total_seconds()) <= _MERGE_S

@@ -22,6 +22,6 @@ def read_restore_mark(directory: Path) -> tuple[int, int]:
     """Return the times of the backup and of the restore, or zeros."""
     try:
         saved_s, restored_s = map(int, (directory / _NAME).read_bytes().split())
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return 0, 0
     return saved_s, restored_s

@@ -76,7 +76,7 @@ class UsageCeilings:
         """Return the most seats that the clients of `incarnation` may use, or None if unknown."""
         try:
             saved = msgspec.json.decode(self._path.read_bytes(), type=_CeilingsFile)
-        except (OSError, ValueError):
+        except OSError, ValueError:
             return None
         if saved.incarnation != incarnation:
             return None

@@ -268,7 +268,7 @@ def _is_plausible(time: datetime) -> bool:
 def _read_status(directory: Path) -> CopyStatus:
     try:
         return msgspec.json.decode((directory / _STATUS).read_bytes(), type=CopyStatus)
-    except (OSError, ValueError, msgspec.MsgspecError):
+    except OSError, ValueError, msgspec.MsgspecError:
         return CopyStatus()
 
 

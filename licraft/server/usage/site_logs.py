@@ -136,7 +136,7 @@ class SiteLogs:
                     update = await self._context.peers.call(
                         peer, UPDATE_RPC, request, _RPC_TIMEOUT_S
                     )
-                except (PeerUnreachable, msgspec.MsgspecError):
+                except PeerUnreachable, msgspec.MsgspecError:
                     return False
                 if update is None or not await self._store_from_peer(theirs.site, own, update):
                     break

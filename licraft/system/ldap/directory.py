@@ -83,7 +83,7 @@ class LdapDirectory(msgspec.Struct, frozen=True):
             return create_outgoing_context(authorities, system_cas=not self.ca_file)
         except TextError as error:
             raise SettingsError("ldap.ca_file", [str(error)]) from None
-        except (ValueError, TypeError, ssl.SSLError):
+        except ValueError, TypeError, ssl.SSLError:
             problem = f"{self.ca_file} contains no certificate in PEM format"
             raise SettingsError("ldap.ca_file", [problem]) from None
 
@@ -102,7 +102,7 @@ class LdapDirectory(msgspec.Struct, frozen=True):
             return msgspec.json.decode(output, type=DirectoryReading)
         except TimeoutError:
             return DirectoryReading(error=f"reading the groups took over {READ_TIMEOUT_S:g} s")
-        except (msgspec.DecodeError, OSError):
+        except msgspec.DecodeError, OSError:
             return DirectoryReading(error="the LDAP worker process failed: see the server's log")
         finally:
             if worker.returncode is None:

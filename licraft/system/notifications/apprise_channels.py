@@ -129,7 +129,7 @@ def _post_via_worker(
     done = run_process("Apprise", _WORKER, json.dumps(request), {}, _WORKER_TIMEOUT_S)
     try:
         result = json.loads(done.stderr.splitlines()[-1])
-    except (IndexError, ValueError):
+    except IndexError, ValueError:
         problem = check_apprise_version() or f"Apprise exited with status {done.returncode}"
         raise DeliveryError(problem) from None
     if "error" in result:

@@ -137,6 +137,6 @@ def _parse_retry_after(header: str) -> float:
         seconds = (
             int(header) if is_number else parsedate_to_datetime(header).timestamp() - time.time()
         )
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return 0.0
     return max(0.0, min(seconds, _MAX_RETRY_AFTER_S))

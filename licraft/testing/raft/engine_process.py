@@ -261,7 +261,7 @@ class EngineProcess(SimulatedProcess):
         try:
             for work in works:
                 work()
-        except (PowerCut, OSError, DataError):
+        except PowerCut, OSError, DataError:
             pass  # The injected power cut, or an earlier disk fault.
 
     # Administrative commands.

@@ -242,7 +242,7 @@ def _run_ps(*arguments: str) -> tuple[int, list[str]]:
                 output = ps.communicate(timeout=_PS_TIMEOUT_S)[0]
             finally:
                 ps.kill()
-    except (OSError, subprocess.TimeoutExpired):
+    except OSError, subprocess.TimeoutExpired:
         return 0, []
     lines = output.decode("utf-8", "replace").split("\n") if ps.returncode == 0 else []
     return ps.pid, [line for line in lines if line.strip()]

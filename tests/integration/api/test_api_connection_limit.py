@@ -56,7 +56,7 @@ async def test_clients_that_take_turns_do_not_all_lose_their_connections():
         for client in 3 * list(range(12)):
             try:
                 await use(wires[client])
-            except (ConnectionError, asyncio.IncompleteReadError):
+            except ConnectionError, asyncio.IncompleteReadError:
                 reconnects += 1
                 wires[client] = await use(await RawConnection.to(server.port))
         assert reconnects == 3 * 4  # The two excess clients, and the two that they displaced.

@@ -114,7 +114,7 @@ class FakeServer:
         try:
             while await self._one(reader, writer):
                 pass
-        except (asyncio.IncompleteReadError, asyncio.CancelledError, ConnectionError):
+        except asyncio.IncompleteReadError, asyncio.CancelledError, ConnectionError:
             pass
         finally:
             self.writers.discard(writer)

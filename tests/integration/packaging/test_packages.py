@@ -48,9 +48,8 @@ def test_dependency_versions_with_known_bugs_are_excluded(faulty):
     config.read(ROOT / "setup.cfg")
     lines = config["options"]["install_requires"].splitlines()
     needs = map(Requirement, filter(None, lines))
-    wanted = {need.name: need for need in needs if need.marker is None}
     name, _, version = faulty.partition("==")
-    assert not wanted[name].specifier.contains(version)
+    assert {version in need.specifier for need in needs if need.name == name} == {False}
 
 
 BUILD = """

@@ -72,9 +72,9 @@ def test_a_launcher_starts_the_python_next_to_its_directory(
 
 
 def test_the_runtime_is_isolated_and_only_for_windows(files: dict[str, bytes]) -> None:
-    assert files["runtime/python313._pth"].split() == [b"DLLs", b"Lib", b"Lib\\site-packages"]
+    assert files["runtime/python314._pth"].split() == [b"DLLs", b"Lib", b"Lib\\site-packages"]
     assert {"runtime/python.exe", f"{SITE}/apprise/__init__.py"} <= {*files}
-    bytecode = files[f"{SITE}/licraft/__pycache__/__main__.cpython-313.pyc"]
+    bytecode = files[f"{SITE}/licraft/__pycache__/__main__.cpython-314.pyc"]
     assert bytecode[4] == 1  # The flags of an unchecked hash.
     unwanted = r"\.(so|h|lib|pdb)$|/(bin|Scripts|pip|tests?|uvloop)/|tkinter|ucrtbase|api-ms-"
     assert [name for name in files if re.search(unwanted, name)] == []

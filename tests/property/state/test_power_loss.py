@@ -276,7 +276,7 @@ def is_caught(broken: type[MemoryDisk]) -> bool:
     try:
         for ops in RUNS.values():
             cut_everywhere(broken, ops, Life.lose_power)
-    except (AssertionError, DataError):
+    except AssertionError, DataError:
         return True
     return False
 

@@ -54,7 +54,7 @@ class Site:
                     _, answer = await self.pool.checkout(server, request)
                     if isinstance(answer, Authorization):
                         self.seats.append(answer)
-        except (KeyError, TimeoutError, asyncio.CancelledError):
+        except KeyError, TimeoutError, asyncio.CancelledError:
             return
 
     def begin(self):

@@ -36,7 +36,7 @@ class Users:
         try:
             async with asyncio.timeout(20):
                 _, answer = await self.pool.checkout(server, request)
-        except (KeyError, TimeoutError, asyncio.CancelledError):
+        except KeyError, TimeoutError, asyncio.CancelledError:
             return
         if isinstance(answer, Authorization) and server in self.pool.running:
             self.seats.append((user, server, answer))

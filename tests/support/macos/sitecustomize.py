@@ -30,11 +30,12 @@ def refuse_linux_features(event, arguments):
     elif event in ("socket.bind", "socket.connect"):
         if isinstance(arguments[1], str) and arguments[1].startswith("\0"):
             raise FileNotFoundError(2, "No such file or directory")
-    elif event == "ctypes.dlsym" and arguments[1] == "prctl":
-        raise AttributeError("symbol not found: prctl")
+    elif event == "ctypes.dlsym" and arguments[1] in ("prctl", "sigtimedwait"):
+        raise AttributeError(f"symbol not found: {arguments[1]}")
 
 
 sys.platform = "darwin"
+os.process_cpu_count = os.cpu_count  # As `os` defines it where there is no `sched_getaffinity`.
 socket.TCP_KEEPALIVE = socket.TCP_KEEPIDLE
 for module, names in MISSING.items():
     for name in names.split():

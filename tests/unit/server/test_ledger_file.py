@@ -191,7 +191,7 @@ def test_file_that_missed_a_grant_and_cannot_be_removed_is_never_trusted(path, m
         log.append_grant(seat(id))
         try:
             log.flush()
-        except (OSError, DataError):
+        except OSError, DataError:
             continue  # The response is never sent.
         silent += 1
     monkeypatch.undo()

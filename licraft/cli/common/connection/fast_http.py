@@ -71,7 +71,7 @@ class FastResponse:
         """
         try:
             fields = json.loads(self.body) if self.status in (200, 201) else None
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             fields = None
         return fields if isinstance(fields, dict) else {}
 

@@ -71,7 +71,7 @@ def call_with_feature_counts(
         if source is ParameterSource.COMMANDLINE and all("=" in word for word in words):
             raise click.UsageError("give the count either as FEATURE=N or with --count")
         return callback(wanted)
-    except (click.UsageError, UnknownFeature):
+    except click.UsageError, UnknownFeature:
         if len(words) > 1 or "=" not in words[0] or not _pool_has_feature(pool_options, words[0]):
             raise
     return callback({words[0]: count})

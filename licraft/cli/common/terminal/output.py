@@ -160,7 +160,7 @@ def format_age(time: str) -> str:
 
     try:
         seconds = (datetime.now(UTC) - datetime.fromisoformat(time)).total_seconds()
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         return "?"
     unit_s = next((unit for minimum, unit in _AGE_PRECISION_S if seconds >= minimum), 1)
     return format_duration(max(0, int(seconds / unit_s) * unit_s))

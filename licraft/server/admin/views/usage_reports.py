@@ -483,7 +483,7 @@ def parse_date_range(parameters: Mapping[str, str], now_s: float) -> ReportDateR
     name = parameters.get("zone", "")
     try:
         zone = ZoneInfo(name) if name else None
-    except (KeyError, ValueError, OSError):
+    except KeyError, ValueError, OSError:
         return _invalid_parameter_error(
             "zone", f"unknown time zone {name}; omit it to use the server's time zone"
         )

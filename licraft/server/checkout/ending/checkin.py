@@ -177,7 +177,7 @@ class CheckinProcessor:
             return {
                 ids[id]: ENDED for id in await self._ledger_sync.revoke_on_peer(server, list(ids))
             }
-        except (PeerUnreachable, msgspec.MsgspecError):
+        except PeerUnreachable, msgspec.MsgspecError:
             for token in tokens:
                 self._peer_checkouts.report_undelivered_checkin(remote_checkouts[token].id)
             return {}

@@ -50,7 +50,7 @@ def _decode(text: str) -> _Delegation | None:
         return None
     try:
         return msgspec.json.decode(decode_base64url(text.split(".")[1]), type=_Delegation)
-    except (ValueError, RecursionError, msgspec.DecodeError):
+    except ValueError, RecursionError, msgspec.DecodeError:
         return None
 
 

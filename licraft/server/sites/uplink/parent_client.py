@@ -140,7 +140,7 @@ def read_reply(
         response: AnswerT | WrongInstance = msgspec.json.decode(
             reply.body, type=answer_type | WrongInstance
         )
-    except (msgspec.DecodeError, UnicodeError, RecursionError):
+    except msgspec.DecodeError, UnicodeError, RecursionError:
         raise ParentError(
             f"the response (HTTP status {status}) is not from a parent pool"
         ) from None
