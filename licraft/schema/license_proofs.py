@@ -17,6 +17,8 @@ from msgspec.structs import astuple
 
 DEFAULT_GRACE_DAYS = 7
 """For how many days after a license code's last day a client keeps a seat that has a proof."""
+MAX_TRUSTED_KEYS = 5
+"""The number of key fingerprints that fit into a nonce."""
 
 
 class Proof(Struct, omit_defaults=True):

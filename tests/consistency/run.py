@@ -7,6 +7,8 @@ from dataclasses import MISSING, dataclass, fields, replace
 from itertools import count, cycle
 from math import ceil, inf
 
+from support.virtual.live_claims import find_released_checkout
+
 from consistency import counts, denials, views
 from consistency import vocabulary as v
 from consistency.driver import Driver, make_pool
@@ -140,6 +142,10 @@ class Run(logging.Handler):
             self.model.states = states
         finally:
             step.observed, driver.events = [result] * bool(result) + driver.events, []
+        for each in driver.pools.values():
+            for name in each.running:
+                fault = find_released_checkout(each, name)
+                require(not fault, "a running checkout counts as released", fault)
         self.usage.record(step, self.model.states)
         if why and len(step.observed) == 1:
             is_granted = isinstance(step.observed[0], v.Granted)

@@ -16,5 +16,6 @@ holding, term or operation needs a row, and so does any case in which a random s
     table    the licenses, changes, holdings and operations, and how a cell is played
     ordinary the usual renewals and upgrades on a full pool, which must also deny no seat that fits
     hostile  random histories of licenses, also with cut links and lost responses
+    rotations random histories with a new vendor key, killed servers and power failures
     suite    the command line, `python -m tests.terms`
 """

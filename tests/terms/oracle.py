@@ -89,6 +89,8 @@ class Use:
     ticket: object = None
     user: str = ""
     pool: object = None
+    trusts: str = ""
+    """The names of the keys whose proofs the program accepts."""
     support: str = ""
     """No program asks for this option, but it runs with the value that it was given."""
     since: int = 0

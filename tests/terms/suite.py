@@ -11,9 +11,9 @@ from concurrent.futures import ProcessPoolExecutor
 from functools import partial
 from zlib import crc32
 
-from terms import hostile, ordinary, table
+from terms import hostile, ordinary, rotations, table
 
-SUITES = {"table": table, "hostile": hostile, "ordinary": ordinary}
+SUITES = {"table": table, "hostile": hostile, "ordinary": ordinary, "rotations": rotations}
 
 
 def sample_names(every, cells=None):
@@ -43,12 +43,14 @@ def main():
     add("suite", nargs="?", choices=SUITES, default="table")
     add("--only", action="append", default=[], help="text that a cell's name must contain")
     add("--every", type=int, default=1, metavar="N", help="play about one in N cells")
-    add("--seeds", type=parse_seeds, default=hostile.SEEDS, metavar="FIRST:END", help="for hostile")
+    add(
+        "--seeds", type=parse_seeds, default=hostile.SEEDS, metavar="FIRST:END", help="of histories"
+    )
     add("--jobs", type=int, default=os.cpu_count(), help="the number of processes")
     add("--trace", action="store_true", help="also print the traces of cells that pass")
     arguments = parser.parse_args()
     suite = SUITES[arguments.suite]
-    cells = hostile.list_cells(arguments.seeds) if suite is hostile else suite.list_cells()
+    cells = suite.list_cells(*[arguments.seeds] * (suite in (hostile, rotations)))
     names = [n for n in sample_names(arguments.every, cells) if all(t in n for t in arguments.only)]
     if not names:
         parser.error("no cell matches")

@@ -13,7 +13,7 @@ from terms.oracle import Code
 from terms.world import KEYS, World
 
 LATENCY_S = 0.01
-SITES = {"site": 1, "two sites": 2}
+SITES = {"site": 1, "site of three": 1, "two sites": 2}
 SITE_SECRETS = {"lyon": "6f", "oslo": "7a"}
 DEFAULT_GRACE = {"expiry_grace_s": 7 * 86_400}
 """A setting for `open_world`. Without it, a license has no grace period."""
@@ -291,7 +291,8 @@ async def open_world(place, mode="", feature="cad", ttl_s=600, **settings):
         pool.log.latency_s = LATENCY_S, LATENCY_S
         sites = []
         for name, secret in list(SITE_SECRETS.items())[: SITES.get(place, 0)]:
-            site = InProcessPool([name], strangers=[name], secret=secret * 32, **settings)
+            own = [name, f"{name}2", f"{name}3"] if place == "site of three" else [name]
+            site = InProcessPool(own, strangers=own, secret=secret * 32, **settings)
             sites.append(await stack.enter_async_context(site))
         world = World(pool, sites, mode, feature)
         try:

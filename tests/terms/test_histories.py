@@ -8,7 +8,7 @@ from support.runner.mutants import Mutant, assert_killed
 from licraft.core.counting import admission, named_combinations
 from licraft.core.counting.combinations import CombinationRoom
 from licraft.core.rules import quota, site_holders
-from terms import hostile, ordinary
+from terms import hostile, ordinary, rotations
 from terms.oracle import Code, Need, Use, find_excess
 from terms.suite import sample_names
 
@@ -68,6 +68,12 @@ def test_no_grant_in_a_random_history_exceeds_what_is_sold(kind):
     seeds = {*SEEDS, *FOUND.get(kind, ()), *(cell.seed for _, cell in RULES if cell.kind == kind)}
     for seed in sorted(seeds):
         assert hostile.play(hostile.Cell(kind, seed)).grants.total() > hostile.CHANGES
+
+
+@pytest.mark.parametrize("kind", rotations.KINDS)
+def test_every_program_keeps_its_seat_through_a_key_rotation_and_failures(kind):
+    for seed in range(2):
+        assert rotations.play(rotations.Cell(kind, seed)).grants.total() > rotations.SALES
 
 
 @pytest.mark.parametrize(("kind", "seed"), [("site", 20270105303), ("two sites", 20270105430)])

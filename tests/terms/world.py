@@ -11,6 +11,7 @@ from math import ceil, inf
 from zlib import crc32
 
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
+from support.virtual.live_claims import assert_no_checkout_is_released
 from support.virtual.sites import back_up, restore
 
 from licraft.bookings import BookingChange, BookingRequest
@@ -253,8 +254,9 @@ class World:
 
     # Running programs
 
-    def _make_nonce(self, need):
-        return f"4.{next(self._numbers)}.{KEYS[need.key].public.fingerprint}" if need.key else None
+    def _make_nonce(self, trusts):
+        fingerprints = ",".join(KEYS[name].public.fingerprint for name in trusts)
+        return f"4.{next(self._numbers)}.{fingerprints}" if trusts else None
 
     def _make_body(self, need, user):
         number = next(self._numbers)
@@ -273,20 +275,28 @@ class World:
         return Use(seat, response.feature, response.count, units, need, pool=pool, **more)
 
     async def take(self, need=ANY, user="ann", *, at=None, job=None, old=None, **request):
-        """Check out seats. `request` may have the `feature`, the `count` and a `wait`."""
+        """Check out seats. `request` may have the `feature`, the `count` and a `wait`.
+
+        It may also name the keys that the program `trusts`, instead of that of its need, and say
+        that the program `loses_response` and repeats the request.
+        """
         pool = at or self.home
+        trusts, is_repeated = request.pop("trusts", need.key), request.pop("loses_response", False)
         if self.mode == "named" and not user:
             user = f"stranger{next(self._numbers)}"
         request = {"feature": self.feature, "count": 1} | request | self._make_body(need, user)
         request |= {"booking": "job"} if job else {"instead_of": old.token} if old else {}
         what = f"{user or 'a stranger'} at {pool.names[0]} asks for {request['count']} {need}"
-        what += " as a step" * bool(job)
+        what += " as a step" * bool(job) + f" and trusts {trusts}" * (trusts != need.key)
         server = self._server(pool, user)
-        checkout = CheckoutRequest(nonce=self._make_nonce(need), **request)
+        checkout = CheckoutRequest(nonce=self._make_nonce(trusts), **request)
+        if is_repeated:
+            self.trace.append(f"  {what} -> the response is lost")
+            await self._call(what, server, "checkout", checkout)
         if not (response := await self._call(what, server, "checkout", checkout)):
             return None
         shown = _SIGNED[response.proof.code] if response.proof else None
-        if need.key and not (shown and need.is_within(shown)):  # The program would refuse to run.
+        if trusts and not (shown and need.is_within(shown)):  # The program would refuse to run.
             self.trace.append(f"  {what} -> no proof")
             self.uses = [use for use in self.uses if use is not old]
             await self._call(what, server, "checkin", CheckinRequest([response.token]))
@@ -295,7 +305,7 @@ class World:
         is_step = "@" in response.id
         is_leveled = self.mode == "level" and user and response.paid and not is_step
         seat = f"group {user}" if is_leveled else user if self.mode == "named" else response.id
-        more = {"token": response.token, "job": "job" * is_step, "user": user}
+        more = {"token": response.token, "job": "job" * is_step, "user": user, "trusts": trusts}
         new = self._read(response, response.options, need, seat, pool, **more)
         if is_leveled:  # The response shows only what it adds to its group.
             prices = (c.price for codes in self.licenses for c in codes if need.is_within(c))
@@ -331,10 +341,14 @@ class World:
             self._has_removed_users = True
             await self._server(self.pool).admin.named_users.remove("cad", NamedUserRequest(user))
 
-    async def send_heartbeats(self, sleeping=()):
+    async def send_heartbeats(self, sleeping=(), *, patience_s=0):
+        """With `patience_s`, every program must get a result within that time."""
         self._heartbeats_s = self.pool.now()
         for use in [use for use in (*self.uses, *sleeping) if use.token]:
-            result = await self._send_heartbeat(use)
+            while not (result := await self._send_heartbeat(use)) and patience_s:
+                is_late = self.pool.now() > self._heartbeats_s + patience_s
+                assert not is_late, f"lost: {use.seat} is not renewed"
+                await self.pool.advance(0.5)
             if result and result.status == "lost":
                 self.trace.append(f"  {use.seat} is lost: {result.code}")
                 # A smaller license takes a named user's place, and so the seat.
@@ -345,12 +359,13 @@ class World:
                 if use in sleeping:
                     self._admit("ann reacquires her seat", use, continues=True)
         await self.pool.advance(0.1)
+        assert_no_checkout_is_released(self.pool, *self.sites)
 
     async def _send_heartbeat(self, use):
         """Repeat a heartbeat with the confirmation that a failover asks for."""
         confirm = {}
         for _ in range(5):
-            nonce = self._make_nonce(use.need)
+            nonce = self._make_nonce(use.trusts)
             request = HeartbeatRequest([use.token], confirm=confirm, nonce=nonce)
             response = await self._call("heartbeat", self._server(use.pool), "heartbeat", request)
             if not response or (result := response.results[0]).status not in ("pending", "confirm"):

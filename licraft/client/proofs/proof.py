@@ -31,7 +31,7 @@ from licraft.client.proofs.license_terms import (
 )
 from licraft.errors import InvalidRequest, TextError
 from licraft.schema.checkouts import Authorization, HeartbeatAnswer, HeartbeatResult
-from licraft.schema.license_proofs import Proof, build_proof_nonce, proof_text
+from licraft.schema.license_proofs import MAX_TRUSTED_KEYS, Proof, build_proof_nonce, proof_text
 from licraft.util.base64url import decode_base64url
 from licraft.util.value_parsing import format_duration
 
@@ -52,8 +52,6 @@ During key rotation, pass both keys, as a list or concatenated in one string.
 
 _PEM_MARKER = "PUBLIC KEY-----"
 _PEM_END_LINE = "-----END PUBLIC KEY-----\n"
-_MAX_KEYS = 5
-"""The number of key fingerprints that fit into a nonce."""
 _MAX_KEY_BYTES = 16 * 1024
 _MAX_CACHE_ENTRIES = 64
 _RENEWED_STATUSES = ("renewed", "adopted", "converted")
@@ -82,8 +80,10 @@ class LicenseProofVerifier:
         """Load the vendor's public keys. Raises InvalidRequest if any key is invalid."""
         given = [vendor_key] if isinstance(vendor_key, (str, Path)) else list(vendor_key)
         self._vendor_keys = {name: key for one in given for name, key in _load_vendor_keys(one)}
-        if not 1 <= len(self._vendor_keys) <= _MAX_KEYS:
-            found = f"vendor_key: expected 1 to {_MAX_KEYS} keys, found {len(self._vendor_keys)}"
+        if not 1 <= len(self._vendor_keys) <= MAX_TRUSTED_KEYS:
+            found = (
+                f"vendor_key: expected 1 to {MAX_TRUSTED_KEYS} keys, found {len(self._vendor_keys)}"
+            )
             raise InvalidRequest(found, "invalid_request")
         self._verified_codes: dict[str, LicenseTerms] = {}
         self._verified_pool_keys: dict[str, Ed25519PublicKey] = {}

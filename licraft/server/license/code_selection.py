@@ -10,9 +10,10 @@ from __future__ import annotations
 import hashlib
 import math
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import timedelta
+from itertools import combinations
 from typing import NamedTuple, Protocol
 
 from msgspec import Struct, UnsetType, structs
@@ -37,7 +38,7 @@ from licraft.core.seats.allocation_table import FeatureSeats
 from licraft.core.seats.quota import QuotaClaim
 from licraft.licensing.codes import vendor_of
 from licraft.schema.checkouts import CheckoutsRequest
-from licraft.schema.license_proofs import parse_vendor_fingerprints
+from licraft.schema.license_proofs import MAX_TRUSTED_KEYS, parse_vendor_fingerprints
 from licraft.server.consensus.replicated_state import ReplicatedState
 from licraft.server.license.manager import LicenseManager
 from licraft.server.license.proof_signer import ProofSigner, ProvableSeats
@@ -278,6 +279,22 @@ class CodeSelector:
         claim = self._replicated.state.quotas.claims.get(id)
         seats = claim and (claim.proved_terms or claim.terms)
         return seats[0][0] if seats else granted
+
+    def must_have_claim(self, fields: TokenFields) -> bool:
+        """Return whether the grant of a token's seats needs a claim for their terms.
+
+        That depends on the vendor keys that the client trusts. The token names at most one of them,
+        and a server guesses them for a client that names none. So every set of keys that the client
+        may trust must need the claim.
+        """
+        key_sets: Iterable[tuple[str, ...] | None] = [None]
+        if fields.is_proved:
+            known = (fields.signer,) if fields.signer else ()
+            others = sorted(self._proof_signer.list_signers(fields.feature).difference(known))
+            sizes = range(MAX_TRUSTED_KEYS + 1 - len(known))
+            key_sets = (known + more for size in sizes for more in combinations(others, size))
+        filters = (CodeFilter(fields.needs or None, vendors=keys) for keys in key_sets)
+        return all(self.select(fields.feature, each).needs_claim for each in filters)
 
     def has_licensed_edition(self, id: str, fields: TokenFields) -> bool:
         """Return whether a checkout counts toward the edition that a new sharer would be given."""

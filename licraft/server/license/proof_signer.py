@@ -99,6 +99,7 @@ class ProofSigner:
         self._renewals = memoize_by(
             lambda: RenewalFinder(context.state, vendor_keys()), key=self._cache_dependencies
         )
+        self._signers = memoize_by(self._find_signers, key=self._cache_dependencies)
         self.partly_provable_features = memoize_by(
             self._find_partly_provable_features, key=self._cache_dependencies
         )
@@ -139,6 +140,17 @@ class ProofSigner:
         """Return whether the feature's seats with a proof are counted for any vendor's clients."""
         views = (self.provable_seats(feature, (key.fingerprint,)) for key in self._vendor_keys())
         return any(view.needs_counting for view in views)
+
+    def list_signers(self, feature: str) -> set[str]:
+        """Return the fingerprints of the keys that signed a feature's codes, valid or not."""
+        return self._signers().get(feature, set())
+
+    def _find_signers(self) -> dict[str, set[str]]:
+        signers: dict[str, set[str]] = {}
+        for code in self._context.state.license.codes:
+            if signer := vendor_of(code, self._vendor_keys()):
+                signers.setdefault(code.feature, set()).add(signer)
+        return signers
 
     def provable_seats(self, feature: str, vendors: tuple[str, ...] = ()) -> ProvableSeats:
         """Return the seats of a feature that were licensed by the vendors that a client trusts.

@@ -4,7 +4,7 @@ The first violation ends the run.
 """
 
 import asyncio
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 
 from support.tokens.token_model import Code
 
@@ -20,6 +20,7 @@ from simulation.checkers.entry import Entry, InvariantChecker
 from simulation.checkers.leader_list import LeaderList
 from simulation.checkers.license_order import LicenseOrder
 from simulation.checkers.limits import Limits
+from simulation.checkers.live_claims import LiveClaims
 from simulation.checkers.one_order import OneOrder
 from simulation.checkers.over_issue import OverIssue
 from simulation.checkers.own_seats import OwnSeats
@@ -48,11 +49,13 @@ class Checker:
         limit: int = 0,
         prices: Sequence[Code] = (),
         token_limits: Mapping[str, int] | None = None,
+        is_relied_on: Callable[[str], bool] | None = None,
     ):
         """`knows` maps each server to its command version during a rolling upgrade.
 
         `doubts` means that servers do not trust wall clock jumps immediately. `limit` is the quota
         of seats for each user. `prices` and `token_limits` are those of the `Plan`.
+        `is_relied_on` takes a checkout's ID, if `holders` does not know the clients.
         """
         self._pool = pool
         self._trace = trace or Trace()
@@ -71,6 +74,7 @@ class Checker:
             Entitlement(),
             self._over_issue,
             OwnSeats(pool, holders, self.seen.came_up),
+            LiveClaims(pool, is_relied_on or holders.relies),
             LicenseOrder(),
             Borrows(),
             LeaderList(),

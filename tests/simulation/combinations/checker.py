@@ -103,6 +103,10 @@ class SoldChecker:
             self._judge(new, others, is_extension=True)
             old.seats = seats
 
+    def is_relied_on(self, id):
+        own = (each for each in self._holdings if each.id == id)
+        return id not in self.freed_ids and any(each.is_relied_on() for each in own)
+
     def _list_others(self, new):
         """Return the holdings that the pool must have counted when it granted `new`."""
         self._holdings = [

@@ -96,7 +96,8 @@ async def _simulate(chosen, trace):
     ) as pool:
         rng = random.Random(f"run {chosen.seed}")
         faults = FaultInjector(chosen, pool, rng, Network(pool, rng), trace)
-        workload, invariants = Workload(faults, Counter()), Checker(pool, Holders(), trace)
+        workload = Workload(faults, Counter())
+        invariants = Checker(pool, Holders(), trace, is_relied_on=workload.checker.is_relied_on)
 
         def check_entry(server, index):
             invariants.applied(server, index)

@@ -4,7 +4,8 @@
    to a pool only for as long as it cannot know.
 2. The parent keeps at least as many seats for a site as its clients rely on, and as its servers are
    ready to grant. This finds a fault even if nobody happens to take a seat that is counted twice.
-3. Every pool's state satisfies its invariants, and is the same on all its servers.
+3. Every pool's state satisfies its invariants, and is the same on all its servers. No running
+   checkout counts as released.
 4. A program keeps its seats and its proof, unless faults hit its own pool, or cut that off for a
    whole lease. In the second case, it is warned. Nothing else makes a feature `not_licensed`.
 """
@@ -30,6 +31,7 @@ from licraft.core.pool.state import PoolState
 from licraft.schema.checkouts import Authorization
 from simulation.checkers.conserved import Conserved
 from simulation.checkers.entry import Entry
+from simulation.checkers.live_claims import LiveClaims
 from simulation.checkers.one_order import OneOrder
 from simulation.holders import Hold, Holders, SafetyBroken
 from simulation.sites.fairness import FairnessChecker
@@ -235,6 +237,10 @@ class CompanyChecker:
             if each.office is office and each.granted_s >= granted_since_s:
                 each.hold.tenure = each.hold.tenure.after_checkin(each.hold.clock.now())
 
+    def is_relied_on(self, id: str) -> bool:
+        """Return whether a client relies on the checkout `id`."""
+        return id in self._relied and self._relied[id].is_valid
+
     def _list_relied(self) -> list[Reliance]:
         self._relied = {id: each for id, each in self._relied.items() if each.is_valid}
         return list(self._relied.values())
@@ -331,7 +337,7 @@ class _PoolWatcher:
     def __init__(self, checker: CompanyChecker, office: Office):
         self._checker, self._office = checker, office
         self._pool: OfficePool = office.pool
-        self._checks = Conserved(), OneOrder()
+        self._checks = Conserved(), OneOrder(), LiveClaims(self._pool, checker.is_relied_on)
         self._newest = self._accepted = 0
         self._asked_s: dict[int, float] = {}
         self._flood = FloodDetector(_MOST_ENTRIES, 10.0, checker.tally)
