@@ -356,6 +356,8 @@ class World:
                 self.uses = [each for each in self.uses if each is not use]
             elif result and result.ttl:
                 use.token = result.token or use.token
+                if self.mode == "share":  # A sharer that reacquires its seat may join another.
+                    use.seat = f"{result.id} at {use.pool.names[0]}"
                 if use in sleeping:
                     self._admit("ann reacquires her seat", use, continues=True)
         await self.pool.advance(0.1)

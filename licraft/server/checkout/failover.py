@@ -17,6 +17,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Mapping
+from contextlib import AbstractContextManager
 from dataclasses import replace
 
 from msgspec import structs
@@ -36,6 +37,8 @@ from licraft.schema.public_client_ids import public_client_id
 from licraft.server.checkout.acquisition.acquire import SeatAcquirer
 from licraft.server.checkout.acquisition.admission import AdmissionController
 from licraft.server.checkout.acquisition.remote_seats import RemoteSeatBroker
+from licraft.server.checkout.eligibility.client_origin import act_from_address
+from licraft.server.checkout.eligibility.policy_evaluator import CLIENT_ADDRESS
 from licraft.server.checkout.ending.duplicates import DuplicateRemover
 from licraft.server.checkout.heartbeat_forwarding import CheckoutHeartbeat, HeartbeatForwarder
 from licraft.server.checkout.model.acquire_request import (
@@ -436,7 +439,8 @@ class FailoverHandler:
         )
         if request is None or not isinstance(plan, GrantPlan) or plan.new_user:
             return HeartbeatResult(fields.id, "lost", code=DenialCode.NOT_LICENSED)
-        await self._job_steps.take_booked_seats(request, fields.client, code_filter)
+        with _act_as_sender(fields):
+            await self._job_steps.take_booked_seats(request, fields.client, code_filter)
         taken = self._grants.ledger.get(fields.id)
         if taken is None or not is_same_request(taken, feature, count, fields.client):
             return HeartbeatResult(fields.id, "lost", code=DenialCode.NO_SEATS)
@@ -451,7 +455,8 @@ class FailoverHandler:
         acquire_request = AcquireRequest(
             [request], client, 0.0, BorrowReason.FAILOVER, options=options, term=fields.term
         )
-        acquired = await self._acquirer.acquire_all(acquire_request)
+        with _act_as_sender(fields):
+            acquired = await self._acquirer.acquire_all(acquire_request)
         if isinstance(acquired, Granted):
             checkout = acquired.checkouts[0].checkout
             server = acquired.checkouts[0].server
@@ -499,6 +504,11 @@ class FailoverHandler:
         return HeartbeatResult(
             checkout.id, "converted", ttl_s, token or checkout.token, self._server
         )
+
+
+def _act_as_sender(fields: TokenFields) -> AbstractContextManager[None]:
+    """Count new seats by the heartbeat's address. A forwarded one has only that of its token."""
+    return act_from_address(CLIENT_ADDRESS.get() or fields.address)
 
 
 def _can_adopt_from(owner: ServerState) -> bool:

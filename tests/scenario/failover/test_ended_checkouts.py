@@ -9,6 +9,7 @@ from support.virtual.failover_helpers import (
     make_failover_pool,
     wait_until_marked_down,
 )
+from support.virtual.live_claims import assert_no_checkout_is_released
 from support.virtual.named_users import install, sign
 from support.virtual.reused_seats import (
     ANN,
@@ -24,6 +25,7 @@ from licraft.core import state_version
 from licraft.schema.checkouts import CheckoutRequest, ClientInfo
 from licraft.schema.features import AllocationsRequest
 from licraft.schema.policies import PolicyRequest
+from licraft.server.checkout.eligibility.client_origin import act_from_address
 from licraft.server.checkout.quotas import claim_cache
 
 
@@ -259,3 +261,45 @@ async def test_a_checkout_that_is_adopted_during_a_recount_is_counted_before_the
         await pool.advance(1.0)
         request = CheckoutRequest("cad", client=BOB, options=["edition=pro"])
         assert (await pool.checkout("alpha", request))[1].code == "no_seats"
+
+
+async def install_rule(pool, rule):
+    policy = PolicyRequest(f"number: 1\nrules: [{{{rule}}}]", anyway=True)
+    await pool.server("alpha").admin.change_handlers.install_policy(policy)
+    await pool.advance(1.0)
+
+
+@pytest.mark.parametrize("fail", [crash, lose_ledger])
+async def test_a_checkout_fails_over_although_a_new_price_has_begun_a_reservation(fail):
+    async with make_failover_pool() as pool:
+        await install(pool, units := sign(pool, count=6))
+        await install_rule(pool, "reserve: mesh, for: eve, seats: 1")
+        for name in ("alpha", "beta"):
+            await must_checkout(pool, name, 2)
+        seat = await take(pool, ANN)
+        server = await fail(pool)
+        await install(pool, units, sign(pool, **MESH))
+        assert await count_renewed(pool, (server, seat)) == 1
+
+
+OFFICE, HOME, FORWARDED = "10.1.2.3", "192.168.7.7", ""
+
+
+@pytest.mark.parametrize(
+    ("first", "later", "is_in_office"),
+    [(OFFICE, HOME, False), (HOME, OFFICE, True), (OFFICE, FORWARDED, True)],
+)
+async def test_reacquired_seats_are_admitted_and_counted_by_one_address(first, later, is_in_office):
+    async with make_failover_pool() as pool:
+        await pool.install({"cad": 30})
+        await install_rule(pool, "limit: cad, for: address 10.1.0.0/16, together: 2")
+        with act_from_address(first):
+            seat = await take(pool, ANN)
+        await pool.advance(TTL_S + 2)
+        with act_from_address(later):
+            assert await count_renewed(pool, ("gamma", seat)) == 1
+        assert_no_checkout_is_released(pool)
+        await pool.advance(2.0)
+        with act_from_address(OFFICE):
+            status, _ = await pool.checkout("alpha", CheckoutRequest("cad", client=BOB))
+        assert (status == 201) != is_in_office

@@ -23,8 +23,8 @@ from licraft.schema.problems import Problem
 from licraft.server.checkout.eligibility.named_users import find_place, is_first_use
 from licraft.server.checkout.eligibility.policy_evaluator import (
     ANONYMOUS_CLIENT,
+    CLIENT_ADDRESS,
     PolicyEvaluator,
-    address_for_token,
 )
 from licraft.server.checkout.eligibility.pricing import Pricing
 from licraft.server.checkout.model.denial_helpers import build_feature_denial
@@ -485,7 +485,7 @@ class AdmissionController:
         key, is_proved, signer, _ = code
         seats = self._replicated.state.table.features[feature]
         mark = None
-        address = address_for_token(lost)
+        address = CLIENT_ADDRESS.get()
         if self._seat_modes.find_profile(feature).has_modes or (lost is not None and lost.sharer):
             checkout_term = self._seat_modes.time_limits.term_for_request(
                 request, checkout_term, options.instead_of

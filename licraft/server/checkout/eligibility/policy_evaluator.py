@@ -496,11 +496,6 @@ def _parse_policy(text: str, features: list[str], allow_ldap: bool, is_site: boo
     return policy
 
 
-def address_for_token(lost: TokenFields | None) -> str:
-    """Return the address from which a checkout was first requested, also if it was `lost`."""
-    return (lost and lost.address) or CLIENT_ADDRESS.get()
-
-
 def _depends_on_address(rule: PolicyRule) -> bool:
     return "address" in rule.subjects.kinds or "address" in rule.exempt.kinds
 

@@ -28,8 +28,8 @@ from licraft.schema.checkouts import ClientInfo
 from licraft.schema.events import LINGERING
 from licraft.server.checkout.eligibility.policy_evaluator import (
     ANONYMOUS_CLIENT,
+    CLIENT_ADDRESS,
     PolicyEvaluator,
-    address_for_token,
 )
 from licraft.server.checkout.model.grant_plan import AdmissionOptions
 from licraft.server.checkout.model.seat_request import SeatRequest
@@ -206,7 +206,7 @@ class SharedSeatManager:
             product=request.product_name,
             mark=mark_of(options.lost) if options.lost else self._new_mark(request.id),
             policy=self._context.state.quotas.policy,
-            address=address_for_token(options.lost),
+            address=CLIENT_ADDRESS.get(),
         )
         if options.instead_of and (old := self._grants.token_issuer.verify(options.instead_of)):
             join.instead_of = old.id, mark_of(old).id
