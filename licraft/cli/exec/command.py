@@ -87,10 +87,8 @@ class _ExecCommand(WrapperCommand):
     "--kill-after",
     type=DurationParam(),
     metavar="TIME",
-    help=(
-        "The time between SIGTERM and SIGKILL when CMD's seats are lost; default: --grace if "
-        f"that is given, otherwise {DEFAULT_KILL_AFTER_S:g}s."
-    ),
+    help="The time between SIGTERM and SIGKILL when CMD's seats are lost; default: "
+    f"{DEFAULT_KILL_AFTER_S:g}s.",
 )
 @click.option(
     "--leave-daemons",

@@ -85,7 +85,7 @@ def run_with_seats(
 
             click.echo("\n".join(map(format_checkout_json, seats.checkouts)), err=True)
         if kill_after is None:
-            kill_after = DEFAULT_KILL_AFTER_S if grace is None else grace
+            kill_after = DEFAULT_KILL_AFTER_S
         # If this process is killed, up to half of the seats' TTL may have passed since its last
         # heartbeat.
         last_grace_s = min(kill_after, seats.remaining_s / 2)

@@ -30,10 +30,10 @@ from support.polling import wait_for
 pytestmark = pytest.mark.gate
 
 
-def test_command_that_exits_within_the_grace_period_is_not_killed(pool):
+def test_command_has_time_to_exit_even_without_a_grace_period(pool):
     pool.ttl = 2.0
     program = 'trap "sleep 0.5; echo saved; exit 0" TERM; echo runs; while :; do sleep 0.1; done'
-    with job(pool, f"exec {EXEC} --grace 10 -- sh -c '{program}'") as process:
+    with job(pool, f"exec {EXEC} --grace 0 -- sh -c '{program}'") as process:
         wait_for_line(process, "runs")
         revoke_seats(pool)
         wait_for_line(process, "saved")
@@ -43,13 +43,13 @@ def test_command_that_exits_within_the_grace_period_is_not_killed(pool):
         assert "killing" not in errors
 
 
-def test_command_that_ignores_sigterm_is_killed_only_after_the_grace_period(pool):
+def test_command_that_ignores_sigterm_is_killed_only_after_kill_after(pool):
     pool.ttl = 2.0
     program = (
         '(trap "" TERM; while :; do sleep 0.05; done) & echo child $!;'
         ' trap "echo asked" TERM; while :; do sleep 0.05; done'
     )
-    with job(pool, f"exec {EXEC} --grace 1 -- sh -c '{program}'") as process:
+    with job(pool, f"exec {EXEC} --kill-after 1 -- sh -c '{program}'") as process:
         child = int(wait_for_line(process, "child"))
         revoke_seats(pool)
         wait_for_line(process, "asked")
@@ -138,17 +138,15 @@ def test_leftover_processes_are_terminated_when_the_command_exits_on_sigterm(poo
     assert not pool.members[0].granted
 
 
-def test_kill_after_can_be_shorter_than_the_grace_period(pool):
+def test_a_long_grace_period_does_not_delay_the_kill(pool):
     pool.ttl = 2.0
-    program = "trap '' TERM; echo runs; while :; do sleep 0.05; done"
-    with job(
-        pool, f'exec {EXEC} --grace 1h --kill-after 0.2 -- sh -c "$PROGRAM"', program
-    ) as process:
+    program = "trap '' TERM; echo runs; exec sleep 1000"
+    with job(pool, f'exec {EXEC} --grace 1h -- sh -c "$PROGRAM"', program) as process:
         wait_for_line(process, "runs")
         revoke_seats(pool)
         status, _, errors = wait_for_exit(process)
         assert status == 1
-        assert "the command did not exit within 0.2 s; killing it" in errors
+        assert "the command did not exit within 10 s; killing it" in errors
 
 
 def test_leave_daemons_keeps_daemons_running(pool):
@@ -199,7 +197,7 @@ def test_no_process_remains_when_exec_is_killed_while_waiting(pool):
 def test_command_of_a_killed_exec_is_killed_before_the_seat_expires(pool):
     pool.ttl = 4.0
     program = "trap '' TERM; echo runs $$; while :; do sleep 0.05; done"
-    with job(pool, f'exec {EXEC} --grace 600 -- sh -c "$PROGRAM"', program) as process:
+    with job(pool, f'exec {EXEC} --kill-after 600 -- sh -c "$PROGRAM"', program) as process:
         pid = int(wait_for_line(process, "runs"))
         process.kill()
         wait_for(lambda: not alive(pid), 4.0)
@@ -207,7 +205,7 @@ def test_command_of_a_killed_exec_is_killed_before_the_seat_expires(pool):
 
 def test_command_is_terminated_even_without_proc(pool):
     """In a chroot, for example."""
-    inside = f"mount -t tmpfs none /proc; exec {EXEC} --grace 0.2 -- sh -c '$PROGRAM'"
+    inside = f"mount -t tmpfs none /proc; exec {EXEC} --kill-after 0.2 -- sh -c '$PROGRAM'"
     program = 'trap "" TERM; echo runs $$; while :; do sleep 0.05; done'
     alone = ["unshare", "--user", "--map-root-user", "--mount"]
     if subprocess.run([*alone, "mount", "-t", "tmpfs", "none", "/proc"], check=False).returncode:
