@@ -332,7 +332,8 @@ def _build_code_options(given: Mapping[str, str], replaces: Iterable[str]) -> di
     if len(options[REPLACES]) > MAX_OPTION_CHARS:
         raise LicenseError(
             f"the IDs that a license code replaces may take up {MAX_OPTION_CHARS} characters, not "
-            f"{len(options[REPLACES])}: split the seats and the IDs between two codes"
+            f"{len(options[REPLACES])}: split the seats and the IDs between two codes, or "
+            "use a register, which leaves out expired codes and chooses short IDs"
         )
     for name, value in options.items():
         if isinstance(value, str) and (fault := check_option_value(name, value)):
@@ -453,6 +454,9 @@ def make_renewal(key: VendorPrivateKey, old: LicenseCode, **terms: Any) -> str:
     so their seats do not add up, and starts when the old one expires. Its ID is the old ID plus the
     new expiration date, so repeating a renewal with the same terms produces the same code.
 
+    If it starts before the old code expires, it also replaces all codes that the old one lists,
+    which may still be valid. To state the complete list yourself, include `old.id` in `replaces`.
+
     A node-locked or trial code has no seats to add up, so its renewal is valid immediately. The
     customer can then save it over the old code.
 
@@ -504,8 +508,12 @@ def make_renewal(key: VendorPrivateKey, old: LicenseCode, **terms: Any) -> str:
         for name, value in terms.items()
         if value or (name in (*LIMIT_FIELDS, *PRICE_FIELDS, *MODEL_FIELDS) and value is not None)
     }
-    replaces = dict.fromkeys((old.id, *given.pop("replaces", ())))
-    return make_code(key, **{**kept, **given}, replaces=replaces)
+    ids = list(given.pop("replaces", ()))
+    new = {**kept, **given}
+    overlaps = (new["starts"] or date.min) <= (old.expires or date.max)
+    if overlaps and not old.is_local and old.id not in ids:
+        ids += old.replaces or ()
+    return make_code(key, **new, replaces=dict.fromkeys((old.id, *ids)))
 
 
 def _explain_order_error(message: str, form: type[_LicenseCodeOrder]) -> str:

@@ -310,8 +310,7 @@ class SalesHistory:
         Terms whose names are in `intended` are not reported. With None, no terms are compared.
         """
         code = sale.code
-        named = self._find_replaced_sales(sale)
-        earlier = _walk_replacement_chain(named, self._find_replaced_sales)
+        earlier = _walk_replacement_chain([sale], self._find_replaced_sales)[1:]
         old = self._find_directly_replaced_codes(sale)
         if old and intended is not None:
             wider = find_wider_terms(code, old, self.today)
@@ -319,14 +318,18 @@ class SalesHistory:
                 wider.pop("starts", None)  # It also stands in for the code that was renewed.
             if changes := [change for term, change in wider.items() if term not in intended]:
                 yield describe_wider_terms(old, changes)
-        if unnamed := [
-            each.code.id for each in earlier if each not in named and self._may_overlap(each, code)
-        ]:
-            yield (
-                f"the code has no room to name all earlier codes that it replaces. A customer who "
-                f"installs it with {' or '.join(unnamed)}, and without the codes in between, gets "
-                "the seats of both"
-            )
+        if unnamed := self._list_unnamed_ids(sale):  # Releases before 2.0 signed such codes.
+            yield _describe_unnamed_codes(unnamed)
+
+    def _list_unnamed_ids(self, sale: Sale) -> list[str]:
+        """Return the earlier codes that would count beside a sale's code, which omits them."""
+        return [
+            each.code.id
+            for each in _walk_replacement_chain([sale], self._find_replaced_sales)[1:]
+            if each.code.id not in (sale.code.replaces or ())
+            and self._may_overlap(each, sale.code)
+            and _may_share_pool(each.code, sale.code)
+        ]
 
     def _find_directly_replaced_codes(self, sale: Sale) -> list[LicenseCode]:
         """Return the codes that a sale replaces, except those that one of them had replaced."""
@@ -405,6 +408,9 @@ class SalesHistory:
         for each in old:
             self._reject_second_replacement(each, made)
         self._reject_price_chain(sale)
+        self._reject_unnamed_codes(sale)
+        if "id" in terms:
+            _reject_final_id(made)
         return self._record_sale(sale, email)
 
     def renew(self, key: VendorPrivateKey, id: str, terms: Mapping[str, Any]) -> list[Sale]:
@@ -641,6 +647,7 @@ class SalesHistory:
             id = self._make_short_id(id)
         try:
             made = self._sign_replacement(key, terms, replaced, id)
+            self._reject_unnamed_codes(Sale(sale.customer, made))
         except LicenseError as error:
             raise LicenseError(f"{code.id} cannot be reissued: {error}") from None
         return self.record_external_code(sale.customer, made)
@@ -702,12 +709,13 @@ class SalesHistory:
 
         The new code also names any unexpired codes that the old codes had replaced. Otherwise, a
         customer who never installed the old codes would get the seats of both the earlier codes and
-        the new one. `review_sale` reports those that do not fit.
+        the new one. Call `_reject_unnamed_codes` before a new code is recorded.
         """
         ids = [sale.code.id for sale in old]
         named = {"id": default_id} if default_id else {}
         code = _sign_and_parse_license_code(key, {**named, **terms, REPLACES: ids}, self.today)
-        for sale in _walk_replacement_chain(old, self._find_replaced_sales)[len(old) :]:
+        earlier = _walk_replacement_chain(old, self._find_replaced_sales)[len(old) :]
+        for sale in sorted(earlier, key=lambda each: not _may_share_pool(each.code, code)):
             fits = len(" ".join([*ids, sale.code.id])) <= MAX_OPTION_CHARS
             if fits and self._may_overlap(sale, code):
                 ids.append(sale.code.id)
@@ -795,6 +803,20 @@ class SalesHistory:
                 f"{effect}: specify {' or '.join(ids[:5])} instead"
             )
 
+    def _reject_unnamed_codes(self, sale: Sale) -> None:
+        """Raise LicenseError if a new license code omits a code that it must replace."""
+        if not (unnamed := self._list_unnamed_ids(sale)):
+            return
+        is_merge = len(self._find_directly_replaced_codes(sale)) > 1
+        remedies = ["replace fewer codes at once"] if is_merge else []
+        if (last_day := max(_expiry_date(self._by_id[id]) for id in unnamed)) < _expiry_date(sale):
+            remedies.append(f"let the new code start after {last_day}")
+        remedies.append(
+            "accept that risk by signing it with `licraft vendor code --replaces ID` without the "
+            "register, and add it with `licraft vendor record`"
+        )
+        raise LicenseError(f"{_describe_unnamed_codes(unnamed)}. You can {', or '.join(remedies)}")
+
     def _reject_price_chain(self, sale: Sale) -> None:
         """Raise LicenseError if a new price forms a chain with one that the customer has."""
         code = sale.code
@@ -846,6 +868,29 @@ class SalesHistory:
 def describe_wider_terms(old: Iterable[LicenseCode], changes: Iterable[str]) -> str:
     """Return the line that tells a vendor which terms of the `old` codes a new code widens."""
     return f"wider than {' and '.join(code.id for code in old)}: {'; '.join(changes)}"
+
+
+def _describe_unnamed_codes(ids: Iterable[str]) -> str:
+    return (
+        "the code has no room to name all earlier codes that it replaces. A customer who installs "
+        f"it with {' or '.join(ids)}, and without the codes in between, gets the seats of both"
+    )
+
+
+def _reject_final_id(code: LicenseCode) -> None:
+    """Raise LicenseError if only the length of its ID would rule out upgrades of a code."""
+    room = MAX_OPTION_CHARS - len(" ".join([*(code.replaces or ()), ""]))
+    if _SHORT_ID_CHARS <= room < len(code.id) and not (code.expires or code.is_local):
+        raise LicenseError(
+            f"with the id {code.id}, a later upgrade would have no room to name all codes that it "
+            f"replaces: omit the id to get a short one, or give one of at most {room} characters"
+        )
+
+
+def _may_share_pool(code: LicenseCode, other: LicenseCode) -> bool:
+    """Return whether one pool could accept both codes, so that their seats add up."""
+    is_bound_apart = len({code.pool_key, other.pool_key} - {None}) > 1
+    return not (is_bound_apart or code.is_local or other.is_local)
 
 
 def _walk_replacement_chain(

@@ -8,7 +8,7 @@ import pytest
 
 from licraft.core.licenses.license import LicenseFile, licensed_seat_counts
 from licraft.errors import LicenseError
-from licraft.licensing.codes import make_code, read_code
+from licraft.licensing.codes import make_code, make_renewal, read_code
 from licraft.licensing.keys import generate
 from licraft.licensing.sales import Sale, SalesHistory
 
@@ -162,13 +162,77 @@ def test_no_two_codes_of_a_long_chain_of_upgrades_add_up(id):
     assert not list(sales.review_sale(sales.list_sales()[-1], ["version"]))
 
 
-def test_the_vendor_is_told_of_each_code_that_an_upgrade_has_no_room_to_name():
-    sales = upgrade_yearly(64 * "x", 28)
-    *earlier, last = sales.list_sales()
-    (warning,) = sales.review_sale(last, ["version"])
-    revived = [sale.code.id for sale in earlier if seats(TODAY, sale, last) > 10]
-    assert revived
-    assert all(id in warning for id in revived)
+def fill_chain(**terms):
+    """Upgrade one order until its next upgrade is refused. Return the sales and the latest ID."""
+    sales = sold({**ORDER, "id": 64 * "x", **terms})
+    for year in range(2028, 2100):
+        id = sales.list_sales()[-1].code.id
+        try:
+            sales.upgrade(KEY, id, str(year))
+        except LicenseError:
+            return sales, id
+        sales = later(sales)
+    pytest.fail("no upgrade was refused")
+
+
+@pytest.mark.parametrize(
+    "replace",
+    [
+        lambda sales, id: sales.upgrade(KEY, id, "3000"),
+        lambda sales, id: sales.upgrade(KEY, id, "3000", 4),
+        lambda sales, id: sales.renew(KEY, id, {"count": 12}),
+        lambda sales, id: sales.sell(KEY, {**ORDER, "id": "n", "replaces": [id]}),
+        lambda sales, _: sales.reissue(generate(), [KEY.public], print),
+    ],
+)
+def test_a_code_that_cannot_name_all_earlier_codes_is_refused(replace):
+    sales, id = fill_chain()
+    assert {seats(TODAY, sale, sales.get_sale(id)) for sale in sales.list_sales()[:-1]} == {10}
+    with pytest.raises(LicenseError, match=f"no room .* with {64 * 'x'}, .* You can accept"):
+        replace(sales, id)
+    assert not sales.unsaved
+
+
+def test_the_remedies_for_a_full_list_work():
+    sales, id = fill_chain(expires="2030-12-31", pool_key="A" * 43)
+    with pytest.raises(LicenseError, match="let the new code start after 2030-12-31"):
+        sales.sell(KEY, {"renews": id, "starts": TODAY, "expires": "2031-12-31"})
+    assert later(sales).sell(KEY, {"renews": id, "expires": "2031-12-31"}).code.replaces == (id,)
+    moved = later(sales).sell(KEY, {**ORDER, "replaces": [id], "pool_key": "B" * 42 + "A"})
+    assert id in moved.code.replaces
+    order = {"id": "n", "feature": "cad", "count": 10, "replaces": [id]}
+    recorded = sales.record_external_code("Acme", read_code(make_code(KEY, **order), [KEY.public]))
+    assert later(sales).sell(KEY, order | {"customer": "Acme"}) == recorded
+    assert any("no room" in line for line in sales.review_sale(recorded))
+
+
+def test_an_id_that_would_rule_out_further_upgrades_is_refused():
+    ids = [f"0d5c8a52-4f7e-4a3f-9c67-{number:012}" for number in range(7)]
+    orders = [{**ORDER, "id": id, "replaces": ids[:n][-1:]} for n, id in enumerate(ids)]
+    sales = sold(*orders[:-1])
+    with pytest.raises(LicenseError, match=r"omit the id to get a short one, or .* at most 34"):
+        sales.sell(KEY, orders[-1])
+    latest = sales.sell(KEY, orders[-1] | {"id": None})
+    assert later(sales).upgrade(KEY, latest.code.id, "2028")
+
+
+def test_a_node_locked_license_can_be_moved_any_number_of_times():
+    machines = "M1-S296E93D8-K5ABC3AF8-NDEEC121F-33C4", "M1-S3F9A02C1-K77D0B1E4-N0C55A9D2-AFD8"
+    sales = sold({**ORDER, "id": 64 * "x", "count": None, "machine": machines[1]})
+    for number in range(40):
+        assert sales.is_unsaved(sales.move(KEY, 64 * "x", machines[number % 2]))
+        sales = later(sales)
+
+
+def test_without_a_register_a_renewal_names_the_codes_that_may_still_be_valid():
+    def renew(old, **terms):
+        return read_code(make_renewal(KEY, old, **terms), [KEY.public])
+
+    first = sold(YEAR).get_sale("o-1").code
+    second = renew(first, starts=TODAY, expires=date(2031, 1, 31))
+    third = renew(second, starts=TODAY, expires=date(2031, 2, 28))
+    assert seats(TODAY, Sale("", first), Sale("", third)) == 10
+    assert renew(third, expires=date(2032, 1, 1)).replaces == (third.id,)
 
 
 def test_expiring_list_includes_expired_codes_and_omits_renewed_codes():
