@@ -18,7 +18,7 @@ from licraft.cli.common.terminal.output import format_seats, print_message, sani
 from licraft.cli.common.views.site_listings import (
     note_omitted_sites,
 )
-from licraft.errors import Denied
+from licraft.errors import Denied, InvalidRequest
 from licraft.offline.checkout_records import list_unlocked_records
 from licraft.util.plurals import format_count
 from licraft.util.user_host_matching import is_same_host
@@ -112,8 +112,8 @@ def _check_in_abandoned_seats(client: Client, feature: str, yes: bool) -> dict[s
 
     from licraft.schema.checkouts import CheckinAnswer, CheckinRequest
 
-    def check_in(tokens: list[str]) -> CheckinAnswer:
-        body = msgspec.json.encode(CheckinRequest(tokens))
+    def check_in(request: CheckinRequest) -> CheckinAnswer:
+        body = msgspec.json.encode(request)
         return client._run_blocking(
             lambda inner: inner._send_request("POST", "/v1/checkins", CheckinAnswer, body)
         )
@@ -128,7 +128,11 @@ def _check_in_abandoned_seats(client: Client, feature: str, yes: bool) -> dict[s
                         "releasing a seat from before the last boot: if this machine is a clone, "
                         "the original loses it"
                     )
-                response = check_in([seat.token for seat in record.seats])
+                tokens = [seat.token for seat in record.seats]
+                try:
+                    response = check_in(CheckinRequest(tokens, commit=True))
+                except InvalidRequest:  # The server is older than 2.0.
+                    response = check_in(CheckinRequest(tokens))
                 released |= dict.fromkeys(response.released, record.is_returned)
                 if not response.unknown:  # Their server may be down, or in another pool.
                     record.remove()

@@ -196,6 +196,11 @@ class CheckinRequest(Struct, forbid_unknown_fields=True, gc=False):
     """With `keep`: the ids under which the client sent that request, if it will never use them
     again. Their checkouts end, except for those in `keep`, even after those have been checked in.
     """
+    commit: bool | UnsetType = UNSET
+    """Set this if another process may still use the tokens. The pool then commits the checkin
+    before it frees the seats, so that no failover can bring them back. Servers before 2.0 reject
+    this field.
+    """
 
 
 class Authorization(Struct):

@@ -21,6 +21,7 @@ from licraft.schema.checkouts import (
     HeartbeatResult,
 )
 from licraft.schema.problems import Problem
+from licraft.server.checkout.eligibility.policy_evaluator import CLIENT_ADDRESS
 from licraft.server.checkout.ending.checkin import ENDED, MOVES, CheckinProcessor
 from licraft.server.checkout.ending.duplicates import DuplicateRemover
 from licraft.server.checkout.ending.site_excess import ExcessTerminator
@@ -38,11 +39,13 @@ from licraft.server.seats.checkout_ownership import locate_checkout
 from licraft.server.seats.grants import GrantManager
 from licraft.server.seats.heartbeat_entries import HeartbeatEntry
 from licraft.server.seats.token_fields import TokenFields
+from licraft.server.seats.tokens import is_from_other_address
 
 log = logging.getLogger(__name__)
 
 _RETRY_S = 1.0
 _FORWARD_TIMEOUT_S = 0.3
+_COMMIT_TIMEOUT_S = 1.5
 _REVOCATION_TIMEOUT_S = 0.3
 _FORWARDED_REVOCATION_TIMEOUT_S = 0.125
 """Half of the time that `RpcBatcher.run_in_time` allows."""
@@ -224,7 +227,10 @@ class HeartbeatCheckinHandler:
         )
 
     def checkin(self, request: CheckinRequest) -> CheckinResult | Awaitable[CheckinResult]:
-        """Check in checkouts, forwarding those that other servers own."""
+        """Check in checkouts, forwarding those that other servers own.
+
+        A checkin is committed if the request says so, or does not come from the holder's address.
+        """
         if request.keep and self.state.is_formed:
             self._duplicates.report(request.keep, request.abandoned or [])
         released: list[str] = []
@@ -232,9 +238,11 @@ class HeartbeatCheckinHandler:
         elsewhere: dict[str, TokenFields] = {}
         grants = self._grants
         ledger = self._grants.ledger
+        address = CLIENT_ADDRESS.get()
+        commit = request.commit is True
         for token in request.tokens:
             checkout = ledger.find_by_token(token)
-            if checkout is not None:
+            if checkout is not None and not (commit or is_from_other_address(token, address)):
                 if self._seat_modes.has_plain_checkin(checkout):
                     grants.checkin(checkout.id)
                 else:
@@ -244,6 +252,10 @@ class HeartbeatCheckinHandler:
             fields = grants.token_issuer.verify(token) if self.state.is_formed else None
             if fields is None:
                 unknown.append("")
+                continue
+            commit = commit or is_from_other_address(token, address)
+            if commit:
+                elsewhere[token] = fields
                 continue
             result = self._checkin_processor.check_in_locally(token, fields)
             if result == ENDED:
@@ -259,7 +271,9 @@ class HeartbeatCheckinHandler:
         if is_claimed:
             self._quota_claimer.release_stale_claims(released)
         if elsewhere:
-            return self._forward_checkins(elsewhere, released, unknown)
+            within_s = _COMMIT_TIMEOUT_S if request.commit is True else _FORWARD_TIMEOUT_S
+            response = CheckinAnswer(released, unknown)
+            return self._forward_checkins(elsewhere, response, within_s, commit)
         has_products = is_claimed and self._replicated.state.quotas.products
         if has_products and self._quota_claimer.is_releasing_product(released):
             return self._answer_when_released(CheckinAnswer(released, unknown))
@@ -279,16 +293,20 @@ class HeartbeatCheckinHandler:
         return 200, response
 
     async def _forward_checkins(
-        self, elsewhere: dict[str, TokenFields], released: list[str], unknown: list[str]
+        self,
+        elsewhere: dict[str, TokenFields],
+        response: CheckinAnswer,
+        within_s: float,
+        commit: bool,
     ) -> CheckinResult:
-        """Forward checkins to other servers.
+        """Forward checkins to their servers, and add them to `response`.
 
-        Any that are not confirmed quickly are reported as `unknown`.
+        Any that are not confirmed in time are reported as `unknown`.
         """
-        ended = await self._checkin_processor.check_in_remotely(elsewhere, _FORWARD_TIMEOUT_S)
+        ended = await self._checkin_processor.check_in_remotely(elsewhere, within_s, commit=commit)
         for token, fields in elsewhere.items():
-            (released if token in ended else unknown).append(fields.id)
-        return 200, CheckinAnswer(released, unknown)
+            (response.released if token in ended else response.unknown).append(fields.id)
+        return 200, response
 
 
 def _read_outcome(entry: HeartbeatEntry, done: asyncio.Future[HeartbeatResult]) -> HeartbeatResult:

@@ -4,14 +4,15 @@ If this server fails, such a client confirms its checkout in good faith, and a p
 with seats that are in use again. A revocation therefore has two steps, like a handover. The
 checkout is first *fenced* in the Raft log, and keeps its seats and quota claim until then.
 
-A checkin is not fenced, because that would slow it down, and its client never confirms. If the
-token is used again anyway, see `adoption_reversal`.
+The holder's own checkin is not fenced, because that would slow it down, and the holder never
+confirms. A checkin by another process is. If an unfenced token is used, see `adoption_reversal`.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
+from functools import partial
 
 from licraft.core.command_outcomes import CommandEffect
 from licraft.core.log.commands import FenceCheckout
@@ -25,7 +26,8 @@ from licraft.server.events.stream import EventStream, StoredEvent
 from licraft.server.seats.grants import GrantManager
 from licraft.server.seats.ledger_file import LedgerFile
 from licraft.server.seats.ledger_messages import TOMBSTONES_RPC, EndedCheckoutsReport
-from licraft.server.seats.sharer_rosters import SharerRosters
+from licraft.server.seats.sharer_rosters import SharerRosters, sharer_key
+from licraft.server.seats.token_fields import TokenFields
 from licraft.server.seats.tombstones import client_tombstone_key
 
 _RPC_TIMEOUT_S = 0.25
@@ -59,10 +61,19 @@ class Revoker:
         grants = self._grants
         # A lingering seat has no client, and a job step returns its seats through the log anyway.
         needs_fence = not (id.startswith(LINGERING) or grants.state.find_lending_entry(id))
-        if needs_fence and (checkout := grants.ledger.begin_handover(id)) is not None:
-            self.pending[id] = self._context.tasks.start(self._fence_and_end(checkout, reason))
-            return True
-        return self._end(id, reason)
+        end = partial(self._end, id, reason)
+        return (needs_fence and self.end_after_fence(id, end)) or end()
+
+    def end_after_fence(self, id: str, end: Callable[[], object]) -> bool:
+        """Stop renewing a checkout, and call `end` once it is fenced. Return False if unknown."""
+        if (checkout := self._grants.ledger.begin_handover(id)) is not None:
+            self.pending[id] = self._context.tasks.start(self._fence_and_end(checkout, end))
+        return checkout is not None
+
+    async def fence_sharer(self, fields: TokenFields) -> bool:
+        """Fence one client of a shared seat. Return False if this must be tried again."""
+        command = FenceCheckout(sharer_key(fields), self._context.name, "")
+        return await self._commit_fence(command) is not False
 
     async def wait(self, ids: Iterable[str], within_s: float) -> bool:
         """Wait until the revocations of these checkouts have finished.
@@ -80,7 +91,7 @@ class Revoker:
             self._events.set_end_reason(id, reason)
         return is_known
 
-    async def _fence_and_end(self, checkout: LedgerCheckout, reason: str) -> bool:
+    async def _fence_and_end(self, checkout: LedgerCheckout, end: Callable[[], object]) -> bool:
         id = checkout.id
         ledger = self._grants.ledger
         try:
@@ -94,20 +105,25 @@ class Revoker:
             return False  # It was adopted or reclaimed.
         self._grants.abort_handover(id)
         if ledger.get(id) is checkout:
-            self._end(id, reason)
+            end()
             self._ledger_file.flush()  # The seats may be about to move to a peer.
         return True
+
+    async def _commit_fence(self, command: FenceCheckout) -> bool | None:
+        """Return whether a fence was committed, or None if the log cannot record it."""
+        if self._context.state.version < FenceCheckout.SINCE:
+            return None
+        try:
+            effect = (await self._context.proposer.submit(command)).effect
+        except ProposalError:
+            return False
+        return None if effect is CommandEffect.REFUSED else effect is CommandEffect.DONE
 
     async def _fence(self, checkout: LedgerCheckout) -> bool:
         """Keep the pool from restoring a checkout. Return False if this must be tried again."""
         context = self._context
-        if context.state.version >= FenceCheckout.SINCE:
-            try:
-                outcome = await context.proposer.submit(self._make_fence(checkout))
-            except ProposalError:
-                return False
-            if outcome.effect is not CommandEffect.REFUSED:
-                return outcome.effect is CommandEffect.DONE
+        if (is_committed := await self._commit_fence(self._make_fence(checkout))) is not None:
+            return is_committed
         # The log cannot record it, so the peers that respond get a tombstone instead.
         roster = self._rosters.by_id.get(checkout.id)
         client = None if roster and roster.sharers else checkout.client

@@ -22,6 +22,7 @@ from msgspec import structs
 
 from licraft.core.client_identity import ClientIdentity
 from licraft.core.leases import checkout_expiry_time
+from licraft.core.rules.checkout_moves import is_fenced
 from licraft.core.seats.ledger import MAX_EXPIRY_DELAY_S, LedgerCheckout
 from licraft.schema.events import EventKind
 from licraft.schema.public_client_ids import hash_client_id
@@ -91,6 +92,11 @@ def _suffix(mark: SharerMark) -> str:
 
 def _tombstone_key(sharer_id: str) -> str:
     return f"sharer {sharer_id}"
+
+
+def sharer_key(fields: TokenFields) -> str:
+    """Return the key of the tombstone and the fence for one client of a shared seat."""
+    return _tombstone_key(mark_of(fields).id)
 
 
 class SharerRosters:
@@ -305,7 +311,11 @@ class SharerRosters:
 
     def end_state(self, fields: TokenFields) -> EndState:
         """Return how a client's own use of a shared seat has ended, if that is recorded."""
-        return self._grants.tombstones.end_state(_tombstone_key(mark_of(fields).id), "", 0)
+        key = sharer_key(fields)
+        state = self._grants.state
+        if any(is_fenced(state, key, server, "") for server in state.servers):
+            return EndState.FINAL
+        return self._grants.tombstones.end_state(key, "", 0)
 
     def mark_ended(self, fields: TokenFields) -> None:
         """Make all tokens of a sharer useless, including those from before a move."""

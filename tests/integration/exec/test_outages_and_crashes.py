@@ -1,6 +1,8 @@
 """Jobs and applications survive an outage, and get their seats back after their own crash."""
 
+import json
 import os
+import shutil
 import signal
 import sys
 from concurrent.futures import ThreadPoolExecutor
@@ -114,6 +116,24 @@ def test_clone_of_a_running_machine_does_not_take_its_seat(make_pool, commands, 
         assert "none left" in pool.licraft("exec", "cad", "--", "true").stderr
         kill(*session_pids(original.pid))
     assert "released 1 checkout" in pool.licraft("release", "cad", token=pool.client).stdout
+
+
+def test_seat_that_a_clone_has_released_does_not_come_back(make_pool, tmp_path):
+    pool = make_pool({"cad": 1}, ttl_s=3600)
+    with start(pool, f"exec {EXEC} {SLEEPER}", "gamma") as original:
+        wait_for_line(original, "runs")
+        (record,) = tmp_path.glob("state/**/*.json")
+        (seat,) = json.loads(record.read_text())["seats"]
+        shutil.copy(record, record.with_name("clone.json"))
+        assert "released 1 checkout" in pool.licraft("release", "cad", token=pool.client).stdout
+        kill(*session_pids(original.pid))
+    pool.kill(*pool.names)
+    for name in pool.names:  # A power failure can lose the tombstones.
+        pool.record_log(name).with_name("former.log").unlink(missing_ok=True)
+    pool.start("alpha", "beta")
+    pool.wait_ready("alpha", "beta")
+    wait_for(lambda: pool.state_of("gamma", "alpha") == "down", 20, "gamma is down")
+    assert pool.status_of("alpha", seat["token"]) == "lost"
 
 
 def test_seat_of_a_down_server_is_recovered_when_it_returns(make_pool, commands):

@@ -3,13 +3,28 @@
 from base64 import urlsafe_b64decode
 
 import pytest
+from hypothesis import example, given
+from hypothesis import strategies as st
 from msgspec import convert, msgpack
 
-from licraft.core.client_identity import ClientIdentity
+from licraft.core.licenses.license_terms import SeatTerms
 from licraft.core.prices import Product
+from licraft.licensing.lint import SHARE_ATTRIBUTES
+from licraft.schema.checkouts import CheckoutRequest, ClientInfo
 from licraft.schema.fields import Token
-from licraft.server.seats.token_fields import NOBODY, CheckoutTerm, SharerMark, TokenDetails
-from licraft.server.seats.tokens import TokenIssuer
+from licraft.server.seats.token_fields import (
+    NOBODY,
+    CheckoutTerm,
+    SharerMark,
+    TokenDetails,
+    client_fields,
+)
+from licraft.server.seats.tokens import (
+    MAX_NAME_BYTES,
+    TokenIssuer,
+    fits_in_token,
+    is_from_other_address,
+)
 
 
 @pytest.mark.parametrize(
@@ -33,11 +48,70 @@ def test_a_token_ends_with_its_last_used_field(values):
     assert issuer.verify(token).details == details
 
 
-def test_a_token_drops_its_project_and_display_rather_than_exceed_the_length_limit():
-    name = "図" * 128
-    client = ClientIdentity("id", name, "ws1", 1, name)
-    details = TokenDetails(name, name, "", address="2001:db8:85a3:8d3:1319:8a2e:370:7348")
+SERVER = "s" * 64
+ADDRESS = "fe80:1111:2222:3333:4444:5555:6666:7777%" + "i" * 15
+NUMBER = 2**32 - 1
+SIGNER = "f" * 16
+LICENSED_VERSION = "9" * 128
+TERMS = SeatTerms("o" * 24, 604_800, True, 365, "2099-12-31", LICENSED_VERSION).key
+CHECKOUT_ID = f"{'i' * 64}.100+{'h' * 16}++"
+STEP_ID = f"{'j' * 64}@{NUMBER}.{CHECKOUT_ID}"
+MARK = SharerMark(f"{SERVER} {NUMBER} {NUMBER}", CHECKOUT_ID, SHARE_ATTRIBUTES, 1.5)
+
+
+@st.composite
+def longest_names(draw):
+    """Nine names that have as many bytes together as a request may have."""
+    letter = draw(st.sampled_from("xé漢\U0001f600"))
+    size = len(letter.encode())
+    names, left = [], MAX_NAME_BYTES
+    for index in range(9):
+        least = max(0, left - 128 * (8 - index))
+        count = min(left // size, draw(st.integers(min(128, -(-least // size)), 128)))
+        names.append(letter * count)
+        left -= size * count
+    return draw(st.permutations(names))
+
+
+@given(longest_names(), st.sampled_from(["shared", "step", "product step", "leveled"]))
+@example([*["x" * 100] * 7, "", ""], "shared")
+@example(["", *["x" * 100] * 7, ""], "product step")
+@example(["", *["x" * 100] * 7, ""], "leveled")
+def test_an_admitted_request_fits_in_a_token_with_all_that_servers_can_add(names, kind):
+    id, user, host, app, project, display, feature, paid_with, version = names
+    client = ClientInfo(id, user, host, 2**63 - 1, app, project, display)
+    assert fits_in_token(CheckoutRequest(feature, version=version, client=client), paid_with)
+    group = f"{'g' * 16} proved by {','.join([SIGNER] * 7)}++" if kind == "leveled" else ""
+    is_product = kind in ("product step", "leveled")
+    details = TokenDetails(
+        project,
+        display,
+        LICENSED_VERSION if is_product or not version else version,
+        CheckoutTerm(1.5, NUMBER, 1.5, 1.5),
+        TERMS,
+        True,
+        Product(feature, NUMBER, group, "t" * 16, version) if is_product else None,
+        MARK if kind == "shared" else None,
+        ADDRESS,
+        SIGNER,
+    )
+    identity = client_fields(client)._replace(id=f"{id}+{NUMBER}" if id else "g" * 34)
     issuer = TokenIssuer(b"secret")
-    token = issuer.issue("a", "cad", 1, "alpha", 1, client, details)
-    assert convert(token, Token) == token
-    assert issuer.verify(token).address == details.address
+    checkout = STEP_ID if "step" in kind else CHECKOUT_ID
+    counted = paid_with if is_product else feature
+    token = issuer.issue(checkout, counted, NUMBER, SERVER, NUMBER, identity, details)
+    fields = issuer.verify(convert(token, Token))
+    assert (fields.project, fields.display, fields.address) == (project, display, ADDRESS)
+    assert is_product or not version or fields.needs == version
+
+
+ADDRESSES = st.sampled_from(["", "10.0.0.11", "110.0.0.11", "10.0.0.1", "::1", "3::1", ADDRESS])
+
+
+@given(ADDRESSES, ADDRESSES, st.text(max_size=3), st.sampled_from(["", SIGNER]))
+@example("110.0.0.11", "10.0.0.11", "", "")
+def test_a_token_tells_whether_it_was_requested_from_another_address(own, other, id, signer):
+    details = TokenDetails(address=own, signer=signer)
+    token = TokenIssuer(b"secret").issue(id, "cad", 1, "alpha", 1, NOBODY, details)
+    assert not is_from_other_address(token, own)
+    assert is_from_other_address(token, other) == bool(own and other and own != other)

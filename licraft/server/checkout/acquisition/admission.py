@@ -54,6 +54,7 @@ from licraft.server.seats.grants import GrantManager
 from licraft.server.seats.reusable_seat_offers import UNADVERTISED, SeatOffer
 from licraft.server.seats.sharer_rosters import mark_of
 from licraft.server.seats.token_fields import CheckoutTerm, TokenDetails, origin_details
+from licraft.server.seats.tokens import MAX_NAME_BYTES, fits_in_token
 
 
 class AdmissionController:
@@ -112,6 +113,10 @@ class AdmissionController:
     ) -> GrantPlan | Problem:
         """Do the same as `admit`, but let the fast path omit the `request` for own seats."""
         feature = client_request.feature if request is None else request.feature
+        paid_with = "" if request is None or request.product is None else feature
+        # With these options, the checkout has been admitted before, or is offline and has no token.
+        if not (fits_in_token(client_request, paid_with) or options.lost or options.code_filter):
+            return _build_long_names_error()
         plan = self._plan_grant(client_request, request, client, id, options, claim_id)
         state = self._replicated.state
         site = self._responses.site
@@ -519,6 +524,14 @@ class AdmissionController:
         if code is DenialCode.NO_SEATS:
             return self._quota_claimer.denials.shortages.explain_failed_search(request, seats)
         return self._responses.build_denial(code, seats)
+
+
+def _build_long_names_error() -> Problem:
+    detail = (
+        "the client's id, user, host, app, project and display, the feature and the version may "
+        f"have {MAX_NAME_BYTES} bytes of UTF-8 together: shorten some of them"
+    )
+    return Problem(400, DenialCode.INVALID_REQUEST, detail, field="client")
 
 
 def _uses_held_seats(plan: GrantPlan | Problem) -> bool:

@@ -2,12 +2,17 @@
 
 The token names the server that issued it, and the replicated state records later moves. A checkout
 in transit briefly belongs to no server, so the checkin is retried until the move completes.
+
+The holder's own checkin is not in the Raft log. One from another process is *committed*: the holder
+may still use the token, so the checkout is fenced like a revoked one before it is checked in.
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterable, Mapping
+from dataclasses import replace
+from functools import partial
 
 import msgspec
 
@@ -44,6 +49,8 @@ CHECKIN_RPC = Rpc(
     flushes_ledger=True,
 )
 """Checks in the checkouts of these tokens at the server that has them."""
+COMMIT_CHECKIN_RPC = replace(CHECKIN_RPC, prefix=b"commit checkin:", since=9)
+"""Like `CHECKIN_RPC`, but a checkout is `ENDED` only after its fence has been committed."""
 
 
 class CheckinProcessor:
@@ -65,6 +72,7 @@ class CheckinProcessor:
         self._seat_modes = seat_modes
         self._quota_claimer = quota_claimer
         context.peers.register(CHECKIN_RPC, lambda _, tokens: self._check_in_tokens_locally(tokens))
+        context.peers.register(COMMIT_CHECKIN_RPC, lambda _, tokens: self._commit_checkins(tokens))
 
     @property
     def _state(self) -> PoolState:
@@ -107,10 +115,30 @@ class CheckinProcessor:
             results[token] = self.check_in_locally(token, fields) if fields else UNKNOWN
         return results
 
+    async def _commit_checkins(self, tokens: list[str]) -> _CheckinResults:
+        results = await asyncio.gather(*map(self._commit_checkin, tokens))
+        return dict(zip(tokens, results, strict=True))
+
+    async def _commit_checkin(self, token: str) -> str:
+        """Like `check_in_locally`, but fence the token first. `MOVES` also means: not committed."""
+        if (fields := self._grants.token_issuer.verify(token)) is None:
+            return UNKNOWN
+        sharing = self._seat_modes.sharing
+        revoker = self._seat_modes.revoker
+        check_in = partial(self.check_in_locally, token, fields)
+        if (checkout := sharing.find_by_old_token(fields)) is None:
+            return check_in()
+        if sharing.may_have_other_clients(checkout):
+            return check_in() if await revoker.fence_sharer(fields) else MOVES
+        if checkout.id in revoker.pending:
+            return MOVES  # An earlier checkout with this ID is being fenced.
+        revoker.end_after_fence(checkout.id, check_in)
+        return ENDED if await revoker.wait([checkout.id], _RPC_TIMEOUT_S) else MOVES
+
     async def check_in_remotely(
-        self, remote_checkouts: Mapping[str, TokenFields], within_s: float
+        self, remote_checkouts: Mapping[str, TokenFields], within_s: float, *, commit: bool
     ) -> set[str]:
-        """Forward checkins to other servers, and return the tokens confirmed in `within_s`.
+        """Forward checkins to their servers, and return the tokens confirmed in `within_s`.
 
         Forwarding continues in the background, so a hung server does not keep the client from
         exiting.
@@ -125,19 +153,20 @@ class CheckinProcessor:
                     fields.id, fields.client
                 )  # Even if its server is down.
         ended: set[str] = set()
-        await asyncio.wait([self.forward_in_background(remote_checkouts, ended)], timeout=within_s)
+        forwarding = self.forward_in_background(remote_checkouts, ended, commit=commit)
+        await asyncio.wait([forwarding], timeout=within_s)
         return set(ended)
 
     def forward_in_background(
-        self, remote_checkouts: Mapping[str, TokenFields], ended: set[str]
+        self, remote_checkouts: Mapping[str, TokenFields], ended: set[str], *, commit: bool = False
     ) -> asyncio.Task[None]:
         """Start a task that forwards checkins and adds each confirmed token to `ended`."""
         return self._context.tasks.start_detached(
-            self._forward_with_retries(dict(remote_checkouts), ended)
+            self._forward_with_retries(dict(remote_checkouts), ended, commit)
         )
 
     async def _forward_with_retries(
-        self, remote_checkouts: dict[str, TokenFields], ended: set[str]
+        self, remote_checkouts: dict[str, TokenFields], ended: set[str], commit: bool
     ) -> None:
         """Forward each checkin to the server that owns the checkout, retrying while it moves."""
         loop = asyncio.get_running_loop()
@@ -148,7 +177,7 @@ class CheckinProcessor:
                 places.setdefault(locate_checkout(self._state, fields), []).append(token)
             answers = await asyncio.gather(
                 *(
-                    self._check_in_on_server(server, tokens, remote_checkouts)
+                    self._check_in_on_server(server, tokens, remote_checkouts, commit)
                     for server, tokens in places.items()
                 )
             )
@@ -163,16 +192,25 @@ class CheckinProcessor:
                 await asyncio.sleep(_RETRY_DELAY_S)
 
     async def _check_in_on_server(
-        self, server: str, tokens: list[str], remote_checkouts: Mapping[str, TokenFields]
+        self,
+        server: str,
+        tokens: list[str],
+        remote_checkouts: Mapping[str, TokenFields],
+        commit: bool,
     ) -> _CheckinResults:
         """Check in tokens on `server`. If it does not respond, the checkouts are left to expire."""
         if server == self._context.name:
+            if commit:
+                return await self._commit_checkins(tokens)
             return self._check_in_tokens_locally(tokens)
         if server not in self._state.servers:
             return {}
+        peers = self._context.peers
+        may_commit = commit and peers.supports(server, COMMIT_CHECKIN_RPC)
+        rpc = COMMIT_CHECKIN_RPC if may_commit else CHECKIN_RPC
         try:
-            if self._context.peers.supports(server, CHECKIN_RPC):
-                return await self._context.peers.call(server, CHECKIN_RPC, tokens, _RPC_TIMEOUT_S)
+            if peers.supports(server, rpc):
+                return await peers.call(server, rpc, tokens, _RPC_TIMEOUT_S)
             ids = {remote_checkouts[token].id: token for token in tokens}
             return {
                 ids[id]: ENDED for id in await self._ledger_sync.revoke_on_peer(server, list(ids))
