@@ -172,7 +172,7 @@ class FailoverHandler:
         if self._sharing.end_state(fields) is EndState.FINAL:
             return HeartbeatResult(fields.id, "lost", code=DenialCode.REMOVED)
         if not self._locate_checkout(fields):  # The pool holds its seats: offline, or in a booking.
-            if self._job_steps.may_reacquire(fields):
+            if self._job_steps.may_reacquire(fields) and not self._is_fenced(fields, fields.server):
                 return self._reacquire_job_step_seats(fields)
             return HeartbeatResult(fields.id, "lost", code=DenialCode.REMOVED)
         return self._take_over_without_owner(fields, heartbeat, confirm)
@@ -185,9 +185,7 @@ class FailoverHandler:
         at = self._locate_checkout(fields)
         is_ledger_lost = at == self._server and self._lease.recovery_remaining_s() > 0
         # Tombstones can miss a revocation just before a failure, but the log has it (`Revoker`).
-        if (is_ledger_lost or owner is not None) and is_fenced(
-            self._grants.state, fields.id, at, public_client_id(fields.client.id)
-        ):
+        if (is_ledger_lost or owner is not None) and self._is_fenced(fields, at):
             self._grants.tombstones.mark_permanently_ended(fields.id, fields.client)
             return HeartbeatResult(fields.id, "lost", code=DenialCode.REMOVED)
         if is_ledger_lost:
@@ -198,6 +196,9 @@ class FailoverHandler:
                 return HeartbeatResult(fields.id, "confirm", down_index=owner.down_index)
             return self._adopt_checkout(fields, owner.name, owner.down_index)
         return self._convert_to_new_request(fields, heartbeat.nonce)
+
+    def _is_fenced(self, fields: TokenFields, server: str) -> bool:
+        return is_fenced(self._grants.state, fields.id, server, public_client_id(fields.client.id))
 
     def _is_paid_for(self, fields: TokenFields, server: str) -> bool:
         """Return False if the quotas show that a checkout had ended before `server` failed."""
