@@ -58,6 +58,14 @@ from licraft.licensing.price_checks import (
 from licraft.licensing.prices import format_price, signed_count
 from licraft.licensing.quoting import first_of, shown
 from licraft.licensing.renewal_orders import has_terms, read_last_day
+from licraft.licensing.replacement_lists import (
+    READABLE_IDS_CHARS,
+    SHORT_ID_CHARS,
+    describe_unnamed_codes,
+    explain_refusal,
+    may_share_pool,
+    reject_final_id,
+)
 from licraft.licensing.sale_mix_ups import MixUpDetector
 from licraft.licensing.term_changes import find_wider_terms
 from licraft.schema.license_proofs import DEFAULT_GRACE_DAYS
@@ -65,12 +73,6 @@ from licraft.util.plurals import format_count
 
 _UPGRADE_ID_SUFFIX = re.compile(r":v[\w.-]+(:[0-9]+)?$")
 """Matches the version suffix that is appended to the ID of an upgrade."""
-_READABLE_IDS_CHARS = 160
-"""How much of the `replaces` option readable IDs may fill. Short IDs get the rest.
-
-A code must name all its unexpired predecessors, and released servers limit the option's length.
-"""
-_SHORT_ID_CHARS = 5
 _MAX_SPELLING_HINTS = 10
 _TRIAL_CUSTOMER = "Trial"
 """The customer of a trial that anyone may download."""
@@ -318,17 +320,17 @@ class SalesHistory:
                 wider.pop("starts", None)  # It also stands in for the code that was renewed.
             if changes := [change for term, change in wider.items() if term not in intended]:
                 yield describe_wider_terms(old, changes)
-        if unnamed := self._list_unnamed_ids(sale):  # Releases before 2.0 signed such codes.
-            yield _describe_unnamed_codes(unnamed)
+        if unnamed := self._list_unnamed_codes(sale):  # Releases before 2.0 signed such codes.
+            yield describe_unnamed_codes(unnamed)
 
-    def _list_unnamed_ids(self, sale: Sale) -> list[str]:
+    def _list_unnamed_codes(self, sale: Sale) -> list[LicenseCode]:
         """Return the earlier codes that would count beside a sale's code, which omits them."""
         return [
-            each.code.id
+            each.code
             for each in _walk_replacement_chain([sale], self._find_replaced_sales)[1:]
             if each.code.id not in (sale.code.replaces or ())
             and self._may_overlap(each, sale.code)
-            and _may_share_pool(each.code, sale.code)
+            and may_share_pool(each.code, sale.code)
         ]
 
     def _find_directly_replaced_codes(self, sale: Sale) -> list[LicenseCode]:
@@ -410,7 +412,7 @@ class SalesHistory:
         self._reject_price_chain(sale)
         self._reject_unnamed_codes(sale)
         if "id" in terms:
-            _reject_final_id(made)
+            reject_final_id(made)
         return self._record_sale(sale, email)
 
     def renew(self, key: VendorPrivateKey, id: str, terms: Mapping[str, Any]) -> list[Sale]:
@@ -715,12 +717,12 @@ class SalesHistory:
         named = {"id": default_id} if default_id else {}
         code = _sign_and_parse_license_code(key, {**named, **terms, REPLACES: ids}, self.today)
         earlier = _walk_replacement_chain(old, self._find_replaced_sales)[len(old) :]
-        for sale in sorted(earlier, key=lambda each: not _may_share_pool(each.code, code)):
+        for sale in sorted(earlier, key=lambda each: not may_share_pool(each.code, code)):
             fits = len(" ".join([*ids, sale.code.id])) <= MAX_OPTION_CHARS
             if fits and self._may_overlap(sale, code):
                 ids.append(sale.code.id)
         id = code.id
-        if "id" not in terms and len(" ".join([*ids, id])) > _READABLE_IDS_CHARS:
+        if "id" not in terms and len(" ".join([*ids, id])) > READABLE_IDS_CHARS:
             id = self._make_short_id(id)
         if len(ids) == len(old) and id == code.id:
             return code
@@ -738,7 +740,7 @@ class SalesHistory:
         """Return a short, unused license code ID to stand in for `id`."""
         while True:
             digest = hashlib.sha256(id.encode()).digest()
-            id = base64.b32encode(digest).decode().lower()[:_SHORT_ID_CHARS]
+            id = base64.b32encode(digest).decode().lower()[:SHORT_ID_CHARS]
             if id not in self._by_id:
                 return id
 
@@ -805,17 +807,9 @@ class SalesHistory:
 
     def _reject_unnamed_codes(self, sale: Sale) -> None:
         """Raise LicenseError if a new license code omits a code that it must replace."""
-        if not (unnamed := self._list_unnamed_ids(sale)):
-            return
-        is_merge = len(self._find_directly_replaced_codes(sale)) > 1
-        remedies = ["replace fewer codes at once"] if is_merge else []
-        if (last_day := max(_expiry_date(self._by_id[id]) for id in unnamed)) < _expiry_date(sale):
-            remedies.append(f"let the new code start after {last_day}")
-        remedies.append(
-            "accept that risk by signing it with `licraft vendor code --replaces ID` without the "
-            "register, and add it with `licraft vendor record`"
-        )
-        raise LicenseError(f"{_describe_unnamed_codes(unnamed)}. You can {', or '.join(remedies)}")
+        if unnamed := self._list_unnamed_codes(sale):
+            is_merge = len(self._find_directly_replaced_codes(sale)) > 1
+            raise LicenseError(explain_refusal(sale.code, unnamed, is_merge=is_merge))
 
     def _reject_price_chain(self, sale: Sale) -> None:
         """Raise LicenseError if a new price forms a chain with one that the customer has."""
@@ -868,29 +862,6 @@ class SalesHistory:
 def describe_wider_terms(old: Iterable[LicenseCode], changes: Iterable[str]) -> str:
     """Return the line that tells a vendor which terms of the `old` codes a new code widens."""
     return f"wider than {' and '.join(code.id for code in old)}: {'; '.join(changes)}"
-
-
-def _describe_unnamed_codes(ids: Iterable[str]) -> str:
-    return (
-        "the code has no room to name all earlier codes that it replaces. A customer who installs "
-        f"it with {' or '.join(ids)}, and without the codes in between, gets the seats of both"
-    )
-
-
-def _reject_final_id(code: LicenseCode) -> None:
-    """Raise LicenseError if only the length of its ID would rule out upgrades of a code."""
-    room = MAX_OPTION_CHARS - len(" ".join([*(code.replaces or ()), ""]))
-    if _SHORT_ID_CHARS <= room < len(code.id) and not (code.expires or code.is_local):
-        raise LicenseError(
-            f"with the id {code.id}, a later upgrade would have no room to name all codes that it "
-            f"replaces: omit the id to get a short one, or give one of at most {room} characters"
-        )
-
-
-def _may_share_pool(code: LicenseCode, other: LicenseCode) -> bool:
-    """Return whether one pool could accept both codes, so that their seats add up."""
-    is_bound_apart = len({code.pool_key, other.pool_key} - {None}) > 1
-    return not (is_bound_apart or code.is_local or other.is_local)
 
 
 def _walk_replacement_chain(
