@@ -76,7 +76,7 @@ check: .venv/dev.stamp docs
 	$(BIN)/ruff format --check .
 	$(BIN)/ruff check .
 	$(BIN)/python .ci/typecheck
-	npx --yes @biomejs/biome@2.6.11 lint --error-on-warnings
+	npx --yes @biomejs/biome@2.6.13 lint --error-on-warnings
 	$(BIN)/python -m pytest -q -m "not (gate or soak)" tests/architecture
 
 # Fill pytest's bytecode cache once. In a new checkout, every worker would compile all tests.

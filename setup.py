@@ -113,13 +113,6 @@ def group_shims(shims: list[Extension]) -> list[list[Extension]]:
     return list(groups.values())
 
 
-def count_jobs() -> int:
-    """Return how many compilers to run at once."""
-    if hasattr(os, "sched_getaffinity"):
-        return min(len(os.sched_getaffinity(0)), MAX_JOBS)
-    return min(os.cpu_count() or 1, MAX_JOBS)
-
-
 class ParallelBuildExt(build_ext):
     """Compiles the sources of one extension in parallel, which setuptools cannot do."""
 
@@ -135,7 +128,7 @@ class ParallelBuildExt(build_ext):
         flags = ["-O1", *self.if_accepted([f"-fno-{name}" for name in SKIPPED_GCC_PASSES.split()])]
         # mypyc's runtime library has the only tight loops.
         batches = [*((batch, flags) for batch in split_evenly(modules)), (runtime, ["-O2"])]
-        with ThreadPoolExecutor(count_jobs()) as pool:
+        with ThreadPoolExecutor(min(os.process_cpu_count() or 1, MAX_JOBS)) as pool:
             objects = [pool.submit(self.compile_batch, library, *each) for each in batches]
             list(pool.map(self.build_shims, group_shims(shims)))
         library.sources, library.extra_objects = [], [each.result() for each in objects]

@@ -43,7 +43,7 @@ def describe_machine() -> dict[str, str | int | bool]:
     return {
         "system": platform.platform(),
         "processor": _cpu_model(),
-        "cores": len(os.sched_getaffinity(0)),
+        "cores": os.process_cpu_count(),
         "python": f"{platform.python_implementation()} {platform.python_version()}",
         "optimized_python": is_optimized(sysconfig.get_config_var("CONFIG_ARGS")),
         "compiled_licraft": is_compiled(),

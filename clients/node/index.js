@@ -138,7 +138,7 @@ class Seat extends EventEmitter {
     return finish(this.#client, this.#seat);
   }
 
-  [Symbol.asyncDispose ?? Symbol.for('nodejs.asyncDispose')]() { return this.close(); }
+  [Symbol.asyncDispose]() { return this.close(); }
 }
 
 async function checkout(

@@ -28,7 +28,7 @@ importable by the names that they had in earlier releases.
 
 This package imports h11 and msgspec, but no server code. It imports cryptography only if the
 application passes a `vendor_key`. `clients/python` builds it as a standalone distribution for
-Python 3.9 and later.
+Python 3.11 and later.
 """
 
 import logging

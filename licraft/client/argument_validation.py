@@ -8,14 +8,13 @@ import ssl
 import sys
 from collections.abc import Callable, Mapping
 from numbers import Real
-from typing import Optional
 
 from licraft.errors import InvalidRequest
 from licraft.util.outgoing_tls import StandardContext
 
 CallSite = tuple[str, int]
 """A file name and line number in the application."""
-SeatCallbacks = Mapping[str, Optional[Callable[..., object]]]
+SeatCallbacks = Mapping[str, Callable[..., object] | None]
 """The application's callbacks, keyed by argument name, such as `on_lost`."""
 
 _STRING_ARGUMENTS = ("user", "host", "app", "project", "display", "client_id")
@@ -51,7 +50,13 @@ def _invalid_argument_error(
 
 def collect_callbacks(*arguments: Callable[..., object] | None) -> SeatCallbacks:
     """Return a seat's callbacks in a dict, keyed by argument name such as `on_lost`."""
-    return dict(zip(("on_lost", "on_suspended", "on_resumed", "on_asked", "on_ending"), arguments))
+    return dict(
+        zip(
+            ("on_lost", "on_suspended", "on_resumed", "on_asked", "on_ending"),
+            arguments,
+            strict=False,
+        )
+    )
 
 
 def check_callbacks(**arguments: object) -> None:

@@ -24,7 +24,7 @@ from contextlib import suppress
 from contextvars import Context, copy_context
 from functools import partial
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, TypeVar, Union
+from typing import TYPE_CHECKING, Any, Self, TypeVar
 from uuid import uuid4
 
 from msgspec.structs import replace
@@ -78,7 +78,7 @@ from licraft.client.place import OnWaiting, report_queue_position
 from licraft.client.proofs.license_terms import encode_options
 from licraft.client.proofs.proof import LicenseProofVerifier, VendorKey
 from licraft.client.tasks import end
-from licraft.client.typing_compat import P, Self
+from licraft.client.typing_compat import P
 from licraft.errors import ClientError, Denied, LicraftError, LimitReached
 from licraft.offline.checkout_records import CheckoutRecord
 from licraft.offline.connection_file import LoadedConnection
@@ -171,7 +171,7 @@ class AsyncSeats(SeatsView[AsyncSeat]):
         await self.checkin()
 
 
-SeatResult = TypeVar("SeatResult", bound=Union[AsyncSeat, AsyncSeats])
+SeatResult = TypeVar("SeatResult", bound=AsyncSeat | AsyncSeats)
 
 
 class AwaitableCheckout(Coroutine[Any, Any, SeatResult]):
@@ -644,8 +644,8 @@ class AsyncClient(AsyncOfflineMethods):
         else:
             granting.cancel()
             granting.add_done_callback(take_back)
-        cancelling = getattr(asyncio.current_task(), "cancelling", int)  # from Python 3.11 on
-        if not cancelling():
+        caller = asyncio.current_task()
+        if not (caller and caller.cancelling()):
             self._ensure_open()
 
     async def release(self, hold: HeldCheckout, *others: HeldCheckout) -> bool:

@@ -18,7 +18,7 @@ import threading
 import time
 from collections.abc import Callable, Coroutine
 from contextlib import suppress
-from typing import Any, Generic, Optional, TypeVar
+from typing import Any, Generic, TypeVar
 
 from licraft.client.argument_validation import CallSite
 from licraft.client.async_client import AsyncClient
@@ -36,7 +36,7 @@ from licraft.errors import ClientError, LicraftError
 T = TypeVar("T")
 
 Work = Callable[[AsyncClient], Coroutine[Any, Any, T]]
-Undo = Optional[Callable[[AsyncClient, T], Coroutine[Any, Any, object]]]
+Undo = Callable[[AsyncClient, T], Coroutine[Any, Any, object]] | None
 """A function that rolls back the result of an interrupted call, which the caller never receives."""
 
 _INTERRUPT_POLL_S = 0.2

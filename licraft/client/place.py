@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
-from typing import Optional
 from weakref import WeakKeyDictionary
 
 from licraft.client.admin.methods import AsyncAdminMethods
@@ -17,7 +16,7 @@ FIRST_S = 1.0
 """The delay before the queue position is first polled. Faster checkouts never report a position."""
 EACH_S = 10.0
 
-OnWaiting = Callable[[QueuePosition, Optional[float]], object]
+OnWaiting = Callable[[QueuePosition, float | None], object]
 """A callback that receives the queue position and, if known, the typical wait in seconds."""
 
 

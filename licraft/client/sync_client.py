@@ -19,7 +19,7 @@ from concurrent.futures import Future
 from contextvars import copy_context
 from functools import partial
 from types import TracebackType
-from typing import Any, TypeVar
+from typing import Any, Self, TypeVar
 
 from licraft.client.argument_validation import (
     CallSite,
@@ -43,7 +43,7 @@ from licraft.client.network.servers import resolve_ca
 from licraft.client.network.transport import Verify
 from licraft.client.place import OnWaiting, report_queue_position
 from licraft.client.proofs.proof import VendorKey
-from licraft.client.typing_compat import P, Self
+from licraft.client.typing_compat import P
 from licraft.errors import ClientError
 
 _ORPHAN_STOP_TIMEOUT_S = 3.0

@@ -1,22 +1,10 @@
-"""Typing compatibility names, defined at run time too so that `typing.get_type_hints` works."""
+"""Names for annotations, defined at run time too so that `typing.get_type_hints` works."""
 
 from __future__ import annotations
 
-import sys
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, ParamSpec
 
-if TYPE_CHECKING:  # Type checkers bundle typing_extensions for every Python version.
-    from typing_extensions import Concatenate as Concatenate
-    from typing_extensions import ParamSpec
-    from typing_extensions import Self as Self
-
-    P = ParamSpec("P")
-elif sys.version_info >= (3, 11):
-    from typing import Concatenate, ParamSpec, Self
-
-    P = ParamSpec("P")
-else:  # Python 3.9 has none of them.
-    Concatenate = P = Self = Any
+P = ParamSpec("P")
 
 if TYPE_CHECKING:
     from licraft.schema.bookings import BookingView as BookingView

@@ -64,7 +64,7 @@ def covers_version(licensed: str | None, required_version: str | None) -> bool |
         return True
     bound = version_sort_key(licensed)[:-1]
     parts = version_sort_key(required_version)
-    for part, maximum in zip(parts, bound):
+    for part, maximum in zip(parts, bound, strict=False):
         if part != maximum:
             return part < maximum if _are_comparable(part, maximum) else None
     return True

@@ -11,7 +11,7 @@ SEAT = "seat"
 UNIT = "unit"
 
 
-@dataclass  # No slots: the client imports this module, also on Python 3.9.
+@dataclass
 class SeatCounts:
     """Where a feature's seats are, in the whole pool.
 

@@ -268,7 +268,9 @@ def describe_stray_connection() -> str:
         return []
 
     # Nobody should be advised to install a file that another user has put there.
-    for directory, check_owner in zip(license_directories(), (False, ANY_USER_CAN_INSTALL)):
+    for directory, check_owner in zip(
+        license_directories(), (False, ANY_USER_CAN_INSTALL), strict=False
+    ):
         for entry in list_paths(os.path.dirname(directory)):
             for path in list_paths(entry) or [entry]:
                 with suppress(InvalidRequest):

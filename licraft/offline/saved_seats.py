@@ -31,7 +31,7 @@ import sys
 import time
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from hashlib import sha256
 from pathlib import Path
 from threading import get_ident
@@ -416,7 +416,7 @@ class OfflineSeatStore:
 
     def advance_ticket(self, id: str) -> bool:
         """Make a seat's ticket show today's license code, and return whether that changed it."""
-        today = datetime.fromtimestamp(self.clock.wall(), timezone.utc).date()
+        today = datetime.fromtimestamp(self.clock.wall(), UTC).date()
         with self.lock():
             saved = self.read(id)
             signed = saved.signed and advance_to_day(saved.signed, today)

@@ -133,7 +133,10 @@ def proof_text(
     """
     version = 1 if asked is None else 2 if codes is None else 4
     rows = zip(
-        seats, repeat(("", "")) if asked is None else asked, repeat("") if codes is None else codes
+        seats,
+        repeat(("", "")) if asked is None else asked,
+        repeat("") if codes is None else codes,
+        strict=False,
     )
     proved = [
         ProvedSeats(*about, id, feature, count, round(ttl * 1000), code.rpartition(".")[2])

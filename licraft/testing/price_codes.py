@@ -6,6 +6,7 @@ import re
 from collections.abc import Mapping
 from dataclasses import dataclass
 from datetime import date
+from itertools import pairwise
 
 from licraft.core.prices import Price
 from licraft.errors import InvalidRequest
@@ -46,7 +47,7 @@ def parse_price(code: PriceCode) -> Price:
     steps = tuple((int(seats), int(units)) for seats, units in pairs)
     if not is_valid:
         fault = f'expected a price such as 25 or "1:5,4:8,9:12", found {code.price!r}'
-    elif any(b[0] <= a[0] or b[1] < a[1] for a, b in zip(((0, 0), *steps), steps)):
+    elif any(b[0] <= a[0] or b[1] < a[1] for a, b in pairwise(((0, 0), *steps))):
         fault = f"the steps of the price {text} are out of order"
     elif not set(level) <= set(_LEVELS):
         fault = f"expected a level of {', '.join(_LEVELS)}, found {code.level!r}"

@@ -10,7 +10,7 @@ from __future__ import annotations
 import sys
 import time
 from collections.abc import Callable
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from functools import partial
 from typing import Protocol
 
@@ -59,7 +59,7 @@ def format_timestamp(wall_s: float) -> str:
     times, and a single one must not break a whole listing.
     """
     shown_s = min(max(_FIRST_S, wall_s), _LAST_S)
-    return datetime.fromtimestamp(shown_s, timezone.utc).strftime("%Y-%m-%dT%H:%M:%SZ")
+    return datetime.fromtimestamp(shown_s, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
 
 
 def format_known_time(wall_s: float) -> str | None:

@@ -16,8 +16,6 @@ from collections.abc import Iterable
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
-_PARTIAL_CHAIN = 0x80000
-"""`ssl.VERIFY_X509_PARTIAL_CHAIN`, which has no name in Python 3.9."""
 _SERVER_AUTH = ssl.Purpose.SERVER_AUTH.oid
 _SYSTEM_CA_FILES = (
     "/etc/ssl/certs/ca-certificates.crt",  # Debian, Ubuntu, Arch
@@ -63,7 +61,7 @@ def create_outgoing_context(ca_pem: str | None = None, *, system_cas: bool) -> s
     protocol = ssl.PROTOCOL_TLS_CLIENT
     context = ssl.SSLContext(protocol) if system_cas else create_private_context(protocol)
     context.minimum_version = max(context.minimum_version, ssl.TLSVersion.TLSv1_2)
-    context.verify_flags = ssl.VERIFY_X509_TRUSTED_FIRST | _PARTIAL_CHAIN
+    context.verify_flags = ssl.VERIFY_X509_TRUSTED_FIRST | ssl.VERIFY_X509_PARTIAL_CHAIN
     if system_cas:
         _load_system_cas(context)
     if ca_pem is not None:

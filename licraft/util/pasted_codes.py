@@ -4,13 +4,13 @@ A code contains only letters, digits, `-`, `_` and dots. It is therefore safe to
 line breaks, email quote markers and invisible characters, and to turn dashes back into hyphens. All
 signatures have the same length, so the end of a code can be found even inside a whole email.
 
-Clients on Python 3.9 use this module, so its patterns cannot have possessive quantifiers. Adjacent
-character classes are disjoint instead, which keeps matching linear.
+Adjacent character classes in the patterns are disjoint, which keeps matching linear.
 """
 
 from __future__ import annotations
 
 import re
+from itertools import pairwise
 
 PREFIX = "LIC1"
 SIGNATURE_CHARS = 86
@@ -66,7 +66,7 @@ def find_codes(text: str) -> list[str]:
 def _find_fragments(text: str) -> list[str]:
     """Return the parts of a text that start like a license code."""
     places = [found.start() for found in _CODE_START.finditer(text)]
-    return [text[begin:end] for begin, end in zip(places, [*places[1:], len(text)])]
+    return [text[begin:end] for begin, end in pairwise([*places, len(text)])]
 
 
 def blank_email_markers(text: str) -> str:

@@ -44,9 +44,7 @@ _SIGNATURE = re.compile("(?ms)^-- ?$.*")
 _FENCE = re.compile("(?m)^```.*$")
 # Email clients either move a long license code to the next line or break it across lines. Other
 # long words are not rejoined, because no signature would reveal a wrongly joined path. These
-# patterns are compiled on use: Python 3.9 cannot compile them, and clients on 3.9 import this
-# module to read keys. Avoid `(...)++`: before 3.11.5 (as in Debian 12), Python ends such a match at
-# the wrong position.
+# patterns are compiled on use, because clients import this module only to read keys.
 _MOVED_CODE = r"(?m)(:) *\n *(LIC1\.[\w.=-]++)$"
 _BROKEN_CODE = r"(?m)(?<![\w.-])LIC1\.[\w.-]++(?>(?:=? *+\n *+(?![.-]+ *$)[\w.-]++(?= *+=?$))+)"
 _PEM_LINE = re.compile(

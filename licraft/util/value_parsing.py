@@ -227,7 +227,7 @@ def _duration_to_seconds(value: object) -> float:
     whole = bool(parts) and "".join(part[0] for part in parts) == text
     if not whole or units != sorted(set(units), reverse=True):
         return math.nan
-    return sum(float(part[1]) * unit for part, unit in zip(parts, units)) / 1000
+    return sum(float(part[1]) * unit for part, unit in zip(parts, units, strict=False)) / 1000
 
 
 def to_float_or_nan(value: object) -> float:

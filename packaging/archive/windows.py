@@ -11,7 +11,7 @@ import runtime
 from tools import BuildError, install_wheels, run
 
 PYTHON_VERSION = "3.14"
-"""conda-forge has no 3.15 for Windows. ruff.toml keeps licraft/ within this version's syntax."""
+"""conda-forge has no 3.15 for Windows. licraft/ruff.toml allows only this version's syntax."""
 SITE_PACKAGES = "Lib/site-packages"
 
 _LIBRARIES = {

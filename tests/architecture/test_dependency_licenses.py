@@ -13,7 +13,7 @@ from packaging.utils import canonicalize_name
 ROOT = Path(__file__).resolve().parents[2]
 PAGE = (ROOT / "docs/sell/dependencies.rst").read_text("utf-8")
 FAMILIES = "Apache", "BSD", "GPL", "ISC", "MIT", "MPL", "PSF"
-OLDEST_PYTHON = {"python_version": "3.9", "python_full_version": "3.9.0"}
+OLDEST_PYTHON = {"python_version": "3.11", "python_full_version": "3.11.0"}
 
 
 def read_table(column: str) -> dict[str, str]:
@@ -60,10 +60,7 @@ def test_the_manual_lists_exactly_the_dependencies():
 @pytest.mark.parametrize("column", ["Server", "Python client"])
 def test_the_manual_names_the_declared_licenses(column):
     for name, listed in read_table(column).items():
-        try:
-            declared = metadata(name)
-        except PackageNotFoundError:  # It is only for another Python version.
-            continue
+        declared = metadata(name)
         if expression := declared.get("License-Expression"):
             remark = f"``{name}`` declares {expression}."
             assert listed == expression or remark in " ".join(PAGE.split()), name

@@ -35,7 +35,7 @@ TOOLS = {
     "openapi-generator-cli": "pip install openapi-generator-cli",
     "openapi-python-client": "pip install openapi-python-client",
     "openapi-typescript": "npm install --global openapi-typescript openapi-fetch",
-    "tsc": "npm install --global typescript@5 @types/node@20",
+    "tsc": "npm install --global typescript @types/node@26",
 }
 """How to install each tool."""
 

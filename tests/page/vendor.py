@@ -48,14 +48,14 @@ PREACT = Library(
 )
 SIGNALS_CORE = Library(
     "@preact/signals-core",
-    "1.14.5",
-    "vcRv7Ityz5JVmeiVqIluLFzT/PDS/AlhHUpw3/aUWqcVUs6bDGIPXE/6RSC4evBNWYvnniozg5Syfj33al3gkg==",
+    "1.15.0",
+    "iYhZ8rLdxFjzrBhQol4fKeSgYUJzjVEqeYeIJdT6EbcFSOpbMtA6org/SdJ2mBxVqvRJVdRD67SH+kKGpNTlMg==",
     {"signals-core.js": "dist/signals-core.mjs"},
 )
 SIGNALS = Library(
     "@preact/signals",
-    "2.11.4",
-    "Rb+5RPo9gWSaHtzJeauhHxiC8KP/IF2DEPkHPEOGOnuy2wnJzRqyeLRankUCYd6ADqtxS6GnWGv6Ie343d8aYw==",
+    "2.12.0",
+    "7WhK67IFwHdzpKZftNpzRZWMXq27+sJoP7MtlepdZAMB6UW2U2hQc7mJ5RbtbJem5zzd5EM4+MA/S7Nmu8iQig==",
     {"signals.js": "dist/signals.mjs"},
 )
 HTM = Library(
@@ -73,8 +73,8 @@ UPLOT = Library(
 )
 AXE = Library(
     "axe-core",
-    "4.14.1",
-    "FHfa+lmNjQZfJz1q8wKqIDwC6DExcHt/pkjNQb09a3NPjCKg2rhu5qb2S4r76ASyFNNtuFooJpZe37OgudVGtQ==",
+    "4.14.2",
+    "POyDiMUcBlYvKLxbdT37keTrHmXPypL5mdSbI3teL1D0hVD4WyRkz/qSZ8xgS+xnHf10W2cd1Ss6VzMWX7cVWA==",
     {"axe.js": "axe.min.js"},
     directory=TESTS,
 )

@@ -52,8 +52,7 @@ async def _relay(
     writer: asyncio.StreamWriter,
 ) -> None:
     """Forward one connection until either side closes it, or the link is cut."""
-    # Python 3.11 logs a traceback if a connection's task is canceled, as it is when the demo stops.
-    with suppress(OSError, asyncio.CancelledError), ExitStack() as stack:
+    with suppress(OSError), ExitStack() as stack:
         stack.callback(writer.close)
         if is_cut():
             return

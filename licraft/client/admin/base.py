@@ -14,15 +14,12 @@ from collections.abc import (
 from functools import update_wrapper
 from inspect import signature
 from types import FunctionType
-from typing import Any, TypeVar
+from typing import Any, Concatenate, TypeVar
 from urllib.parse import quote, urlencode
 
 import msgspec
 
-from licraft.client.typing_compat import (
-    Concatenate,
-    P,
-)
+from licraft.client.typing_compat import P
 from licraft.schema.checkouts import ClientInfo
 from licraft.schema.events import PoolEvent
 

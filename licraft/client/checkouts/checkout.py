@@ -513,7 +513,7 @@ class CheckoutRequester:
                 return None
             sent_at = renewal.sent_at
         holds = [HeldCheckout(each, url, sent_at, self._clock) for each in current]
-        for checkout, each in zip(holds, granted):
+        for checkout, each in zip(holds, granted, strict=False):
             checkout.manager = self._checkout_manager
             checkout.terms = verifier.terms_of(each) if verifier else None
         return holds

@@ -19,7 +19,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Coroutine
-from typing import Any, Protocol, Union
+from typing import Any, Protocol
 
 import msgspec
 from msgspec import Struct
@@ -45,7 +45,7 @@ FIRST_RETRY_S = 2 * HANG_S
 _SUSPECT_AFTER = 3
 """The number of silent requests after which the client also tries other URLs."""
 
-Outcome = Union[ReceivedResponse, NoResponse]
+Outcome = ReceivedResponse | NoResponse
 
 
 class CheckoutProgress(Protocol):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Mapping, Sequence
-from typing import Any, TypeVar, Union
+from typing import Any, TypeVar
 
 import msgspec
 
@@ -21,7 +21,7 @@ from licraft.schema.checkouts import (
 from licraft.schema.fields import MAX_ALTERNATIVES, MAX_WAIT_S, describe_invalid_field
 from licraft.util.job_environment import find_booking_name
 
-Wish = Union[CheckoutRequest, CheckoutsRequest]
+Wish = CheckoutRequest | CheckoutsRequest
 """A checkout request for either one feature or several."""
 
 TEMPORARY_DENIALS = (NoSeatsAvailable, LimitReached)

@@ -108,7 +108,7 @@ class CrashRecovery:
                     try:
                         if not await asyncio.wait_for(checkin, timeout_s):
                             return done
-                    except asyncio.TimeoutError:
+                    except TimeoutError:
                         return done
                 if is_locked:
                     done.append(record)

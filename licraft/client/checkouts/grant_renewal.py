@@ -73,7 +73,7 @@ class GrantRenewer:
                 )
                 if result.status in HELPED
                 else each
-                for each, result in zip(granted, reply.results)
+                for each, result in zip(granted, reply.results, strict=False)
             ]
             unrenewed = [result for result in reply.results if result.status not in HELPED]
             if not unrenewed:
@@ -122,7 +122,7 @@ class GrantRenewer:
             )
             is_own = all(
                 result.id in (each.id, "") or result.status == "converted"
-                for each, result in zip(granted, response.results)
+                for each, result in zip(granted, response.results, strict=False)
             )
             return (response, outcome.sent_at) if is_proved and is_own else None
 

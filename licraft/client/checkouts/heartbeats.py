@@ -500,7 +500,9 @@ class HeartbeatSender:
         if url == attempt.owner_url:
             self._timeouts.record_response(heartbeat.gate.seconds_since_sent())
         confirm: dict[HeartbeatSchedule, int] = {}
-        for renewal, token, result in zip(heartbeat.batch, heartbeat.tokens, response.results):
+        for renewal, token, result in zip(
+            heartbeat.batch, heartbeat.tokens, response.results, strict=False
+        ):
             helps = result.status in HELPED
             if renewal.hold.token != token or not (helps or renewal in attempt.waiting):
                 continue  # another server responded first

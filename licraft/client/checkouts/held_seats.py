@@ -151,10 +151,7 @@ class CheckoutManager:
 
     @cached_property
     def _reacquire_semaphore(self) -> asyncio.Semaphore:
-        """The semaphore that limits how many expired checkouts are reacquired at once.
-
-        It is created on first use, because Python 3.9 needs a running event loop to create it.
-        """
+        """The semaphore that limits how many expired checkouts are reacquired at once."""
         return asyncio.Semaphore(ASK_AT_ONCE)
 
     @cached_property

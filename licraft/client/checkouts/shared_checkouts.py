@@ -33,7 +33,7 @@ class SharedCheckouts:
         asking = self._locks.setdefault(key, asyncio.Lock())
         try:
             await asyncio.wait_for(asking.acquire(), max(wait_s, MIN_LOCK_WAIT_S))
-        except asyncio.TimeoutError:
+        except TimeoutError:
             text = "another part of this program waits for the same seats"
             raise NoSeatsAvailable(text, "no_seats") from None
         try:

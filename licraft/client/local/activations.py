@@ -193,7 +193,7 @@ class ActivationManager:
 
         try:
             return await asyncio.wait_for(post(), timeout_s)
-        except asyncio.TimeoutError:
+        except TimeoutError:
             raise build_unavailable_error(ticket.pool, "no response") from None
 
     def _verify(self, response: OfflineSeat, feature: str, moment: TrustedTime) -> SavedSeat:
@@ -256,7 +256,7 @@ class ActivationManager:
         For a ticket that the rate limit skips, that is its last problem, if it has one.
         """
         saved = {seat.id: seat.saved for seat in seats if seat.saved}
-        problems = zip(saved, await asyncio.gather(*map(self._ask, saved.values())))
+        problems = zip(saved, await asyncio.gather(*map(self._ask, saved.values())), strict=False)
         return {id: problem for id, problem in problems if problem is not None}
 
     async def _ask(self, saved: SavedSeat) -> str | None:

@@ -186,7 +186,7 @@ class OfflineSeatManager:
         if old and self._clock() >= self._next_verify_at:
             try:
                 known = await asyncio.wait_for(self._verify_with_pool(old), VERIFY_TIMEOUT_S)
-            except (LicraftError, asyncio.TimeoutError):
+            except (TimeoutError, LicraftError):
                 self._next_verify_at = self._clock() + LOOK_S
         return [known.get(seat.id, seat) for seat in here]
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterable
-from typing import Union
 
 from msgspec import Struct
 
@@ -42,7 +41,7 @@ class ConfiguredPools(Struct, frozen=True):
         return ", ".join(self.urls or [url for each in self.files for url in each.content.servers])
 
 
-ConnectionArgument = Union[str, os.PathLike[str], PoolConnection, ConfiguredPools, None]
+ConnectionArgument = str | os.PathLike[str] | PoolConnection | ConfiguredPools | None
 
 
 def resolve_pools(

@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 from collections.abc import Callable, Coroutine, Iterable, Iterator
-from typing import Any, TypeVar, Union
+from typing import Any, TypeVar
 
 from msgspec import Struct
 
@@ -39,7 +39,7 @@ HANG_S = 0.35
 SLOW_READ_S = 1.5
 """How long a listing may take before it is requested again at what may be the same server."""
 
-Send = Callable[[str, SingleServerLatch], Coroutine[Any, Any, Union[ReceivedResponse, NoResponse]]]
+Send = Callable[[str, SingleServerLatch], Coroutine[Any, Any, ReceivedResponse | NoResponse]]
 
 
 class HedgedResult(Struct, frozen=True):

@@ -15,7 +15,6 @@ from collections.abc import Mapping
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from typing import Union
 from urllib.parse import quote, urlsplit
 
 import h11
@@ -49,7 +48,7 @@ KEEPALIVE_S = 90.0
 _MAX_CA_BYTES = 16 * 1024 * 1024
 _PROXY_DENIALS = (401, 403, 407)
 
-Verify = Union[ssl.SSLContext, str, Path, None]
+Verify = ssl.SSLContext | str | Path | None
 """The CA certificates for verifying servers: an `ssl.SSLContext` or the path of a PEM file.
 
 None selects the system trust store.

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Mapping, Sequence
-from datetime import date, datetime, timedelta, timezone
+from datetime import UTC, date, datetime, timedelta
 
 from msgspec import UNSET, Struct, UnsetType, structs
 
@@ -22,7 +22,7 @@ _DEFAULT_OFFLINE_LIMIT = "30d"
 
 def utc_now() -> datetime:
     """Return the time against which the dates of license codes are checked."""
-    return datetime.now(timezone.utc)
+    return datetime.now(UTC)
 
 
 def count_days_left(last_day: date, today: date) -> int:

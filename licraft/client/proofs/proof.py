@@ -18,7 +18,7 @@ from contextlib import suppress
 from datetime import date
 from functools import lru_cache, partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Union
+from typing import TYPE_CHECKING, Any
 
 import msgspec
 
@@ -44,7 +44,7 @@ if TYPE_CHECKING:
 NOT_PROVED = "not_proved"
 """The error code for a grant that the client rejects because it has no valid license proof."""
 
-VendorKey = Union[str, Path, Sequence[Union[str, Path]], None]
+VendorKey = str | Path | Sequence[str | Path] | None
 """The vendor's public key, as the path of `vendor.pub` or as PEM text. None disables proofs.
 
 During key rotation, pass both keys, as a list or concatenated in one string.
@@ -232,7 +232,7 @@ class LicenseProofVerifier:
             return False
         renewed = [
             (before, result, feature, count)
-            for result, (before, feature, count) in zip(response.results, seats)
+            for result, (before, feature, count) in zip(response.results, seats, strict=False)
             if result.status in _RENEWED_STATUSES
         ]
         if not renewed:

@@ -191,11 +191,7 @@ def test_a_client_can_be_sent_to_worker_processes_and_a_seat_cannot(pool):
     assert all("authorization: bearer secret" in body["_head"].lower() for body in asked)
 
 
-@pytest.mark.parametrize("python", ["3.11", "3.9"])
-def test_a_checkout_can_be_a_task(pool, python, monkeypatch):
-    if python == "3.9":  # In Python 3.9, a task has no `cancelling()`.
-        monkeypatch.setattr(asyncio, "current_task", object)
-
+def test_a_checkout_can_be_a_task(pool):
     async def main():
         async with AsyncClient(pool.urls) as client:
             seat = await asyncio.create_task(client.checkout("cad"))

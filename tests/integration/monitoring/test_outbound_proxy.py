@@ -115,7 +115,6 @@ def test_every_channel_honors_an_exception(no_proxy, proxy, run):
 
 
 @pytest.mark.gate
-@pytest.mark.filterwarnings("ignore::ResourceWarning")  # Python 3.11.2, after a refused tunnel.
 @pytest.mark.parametrize(
     ("written", "password"),
     [

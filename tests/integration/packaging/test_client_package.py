@@ -110,26 +110,24 @@ def wheels_fixture(tmp_path_factory):
     return client, whole
 
 
-@pytest.fixture(name="python39")
-def python39_fixture():
-    """The oldest supported Python, if installed. Skips pyenv shims that have the name but do not
-    run.
-    """
-    for folder in os.get_exec_path():
-        found = shutil.which("python3.9", path=folder)
+@pytest.fixture(name="oldest_python")
+def oldest_python_fixture():
+    """The oldest supported Python. Skips pyenv shims that have the name but do not run."""
+    for folder in ("/usr/bin", *os.get_exec_path()):
+        found = shutil.which("python3.11", path=folder)
         if found and not subprocess.run([found, "--version"], capture_output=True).returncode:
             return found
-    return pytest.skip("no python3.9 here: .ci/run installs one, licraft itself needs none")
+    return pytest.skip("needs python3.11: .ci/install")
 
 
 def test_the_oldest_python_keeps_a_seat_beside_old_frameworks(
-    wheels, python39, make_pool, tmp_path, monkeypatch
+    wheels, oldest_python, make_pool, tmp_path, monkeypatch
 ):
     monkeypatch.setenv("LICRAFT_OFFLINE", str(tmp_path / "offline"))
     pool = make_pool({"cad": 5}, servers=3, ttl_s=6.0, lease_s=SHORT_LEASE_S)
-    environment = Environment(tmp_path / "venv", python39)
+    environment = Environment(tmp_path / "venv", oldest_python)
     environment.pip("install", wheels[0])
-    assert environment.packages() == {"eval_type_backport", "h11", "licraft-client", "msgspec"}
+    assert environment.packages() == {"h11", "licraft-client", "msgspec"}
     environment.pip("install", "--no-compile", *OLD_FRAMEWORKS)
     environment.pip("check")
     assert environment.python("import fastapi, openai, OpenSSL") == ""

@@ -1,14 +1,25 @@
-"""The client's type annotations, as mypy sees them in a vendor's application."""
+"""The client's types in a vendor's application, and its limit to the oldest supported Python."""
 
 import subprocess
 import sys
+import tomllib
+from pathlib import Path
 
 import pytest
 
 pytestmark = pytest.mark.gate
 
+SOURCE = Path(__file__).resolve().parents[3] / "clients/python"
+PROJECT = tomllib.loads((SOURCE / "pyproject.toml").read_text())
+OLDEST_PYTHON = PROJECT["project"]["requires-python"].removeprefix(">=")
+PATHS = [
+    path.resolve()
+    for path in map(SOURCE.joinpath, PROJECT["tool"]["hatch"]["build"]["hooks"]["custom"]["files"])
+    if path.is_dir() or path.suffix == ".py"
+]
+
 PROGRAM = """
-from typing_extensions import assert_type
+from typing import assert_type
 from licraft.client import Client
 from licraft.wire import FeatureView
 
@@ -28,13 +39,21 @@ simulate("3")  # type: ignore[arg-type]
 """
 
 
-def test_client_methods_are_typed_for_old_python_versions(tmp_path):
+def test_client_methods_are_typed_for_the_oldest_python(tmp_path):
     """With `--strict`, mypy also reports unused `ignore` comments, so each mistake must be
-    detected.
+    detected. It also reports what the client uses of a newer standard library.
     """
     program = tmp_path / "program.py"
     program.write_text(PROGRAM)
-    options = "--strict", "--python-version=3.10", "--follow-imports=silent", "--config-file="
-    mypy = [sys.executable, "-m", "mypy", *options, f"--cache-dir={tmp_path}", str(program)]
-    checked = subprocess.run(mypy, capture_output=True, text=True, timeout=300, check=False)
-    assert checked.stdout == "Success: no issues found in 1 source file\n", checked.stderr
+    options = "--strict", f"--python-version={OLDEST_PYTHON}", "--follow-imports=silent"
+    mypy = [sys.executable, "-m", "mypy", *options, "--config-file=", f"--cache-dir={tmp_path}"]
+    checked = subprocess.run([*mypy, program, *PATHS], capture_output=True, text=True)
+    assert checked.returncode == 0, checked.stdout + checked.stderr
+
+
+def test_the_linter_limits_the_clients_syntax_to_the_oldest_python():
+    for path in PATHS:
+        file = path / "any.py" if path.is_dir() else path
+        command = [Path(sys.executable).with_name("ruff"), "check", "--stdin-filename", file]
+        done = subprocess.run(command, input="type A = int\n", capture_output=True, text=True)
+        assert f"on Python {OLDEST_PYTHON}" in done.stdout, f"add {path} to licraft/ruff.toml"

@@ -72,7 +72,7 @@ class DateOrTimeParam(click.types.StringParamType):
                 f"{value!r}: expected a time such as 14:05, 14:05 UTC or 14:05+01:00", param, ctx
             )
         try:
-            if hour == "24":  # From 3.14, Python would take this for the start of the same day.
+            if hour == "24":  # Python would take this for the start of the same day.
                 raise ValueError(hour)
             clock = time.fromisoformat(f"{hour:0>2}{rest}{offset or ''}") if found else None
         except ValueError:
