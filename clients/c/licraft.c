@@ -1698,6 +1698,7 @@ struct client {
     struct claim *claims; /* newest first */
     struct seat *seats;
     struct cleanup *cleanups;
+    double confirms_until; /* checkouts wait for the cleanups until then */
     struct returned_seat *returned;
     struct unsaved_file *unsaved;
     unsigned long long events;
@@ -6278,6 +6279,8 @@ static void forget_claim(struct claim *claim) {
 
 /* ---- Heartbeats. licraft/client/checkouts/heartbeat_timing.py explains the timing. ---- */
 
+#define CONFIRMATION_S 0.5 /* how long a checkout waits for the checkin of a lost seat */
+
 /* Return the heartbeat timeout for the seats' home server, or the longer timeout for another
    server, which may have to contact the home server. At a possible load balancer, the timeout
    leaves time for several more attempts. */
@@ -6415,6 +6418,11 @@ static void apply_heartbeat_result(struct client *client, struct seat *seat, str
         schedule_retry(client, seat); /* this client's request for a new proof may have ended it */
     } else if (json_equals(status, "lost") && check_held(seat)) {
         json_string(json_member(result, "code"), text, sizeof text);
+        if (strcmp(text, "not_authorized")) {
+            /* The pool keeps the seat until this checkin confirms the loss. */
+            queue_cleanup(client, server, NULL, build_checkin_body(seat->token), seat->ttl);
+            client->confirms_until = clock_s() + CONFIRMATION_S;
+        }
         lose_seat(seat, !strcmp(text, "removed") ? "an administrator revoked the checkout"
                         : !strcmp(text, "idle")  ? "the seat was idle for too long"
                         : !strcmp(text, "time_limit")
@@ -6839,6 +6847,18 @@ static void run_cleanups(struct session *session) {
         session->client->cleanups = cleanup;
         unlock();
     }
+    lock();
+    if (session->client->confirms_until > 0) cond_notify_all(&session->client->changed);
+    session->client->confirms_until = 0;
+    unlock();
+}
+
+/* Wait briefly for the pool to free lost seats, which a new checkout may need. */
+static void wait_for_confirmations(struct client *client) {
+    lock();
+    while (!client->by_hand && !client->closing && clock_s() < client->confirms_until)
+        cond_wait_for(&client->changed, max_of(0, client->confirms_until - clock_s()));
+    unlock();
 }
 
 
@@ -7753,6 +7773,7 @@ static int check_out_unless_silent(struct client *client, struct acquire_request
 /* Check out at the first pool that has the features, or only at `acquire->route` if that is set.
    Returns a result code and sets `acquire->why`. */
 static int check_out_anywhere(struct client *client, struct acquire_request *acquire) {
+    wait_for_confirmations(client);
     if (acquire->route || client->unreachable.code) return check_out_any(client, acquire);
     struct route *first = recall_route(client, acquire->wants->feature);
     for (;;) {

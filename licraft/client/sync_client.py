@@ -383,7 +383,9 @@ class Client(OfflineMethods):
         held = [
             seat
             for seat in seats
-            if not (t := seat._current_validity()).has_ended or t.may_be_reacquired
+            if not (t := seat._current_validity()).has_ended
+            or t.may_be_reacquired
+            or seat._checkout.is_loss_unconfirmed
         ]
         if runner is None or self._closed or not held:
             return False

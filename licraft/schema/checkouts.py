@@ -260,7 +260,7 @@ class HeartbeatResult(Struct, omit_defaults=True):
     """The id of the checkout, which converted may change; empty for an invalid token."""
     status: str
     """For renewed, adopted, converted: the seats are valid for `ttl`; pending: retry; confirm:
-    repeat the request with `confirm`; lost: the seats are gone.
+    repeat the request with `confirm`; lost: stop using the seats, and then check them in.
     """
     ttl: float | None = None
     """How many seconds the seats stay valid, counted from when the request was sent."""

@@ -128,8 +128,8 @@ class PoolEvent(Struct, omit_defaults=True, frozen=True, gc=False):
     """The client that the event is about."""
     reason: str = ""
     """For refused and denied, the error code. For waiting and borrowed, the reason. For revoked,
-    time_limit, released, removed or nothing. For offline, how it ended. For trouble, over if it is
-    resolved.
+    time_limit, idle, released, removed, no_seats or nothing. For offline, how it ended. For
+    trouble, over if it is resolved.
     """
     help: str = ""
     """For a denial, a suggested remedy; for a release request, the requester's note."""

@@ -33,8 +33,8 @@ class OwnSeat(Struct, frozen=True):
     refusal: str
     """Why the user may not release the checkout; empty if they may."""
     releasing: bool
-    """Whether the checkout was released, but stays in use until the application is notified or its
-    TTL expires.
+    """Whether the checkout was released, but stays in use until the application confirms the loss
+    or its TTL expires.
     """
     product: FeatureCount | UnsetType = UNSET
     """The product and the number of its seats that these units pay for."""

@@ -330,6 +330,7 @@ class ClientComponents:
             seats.mover,
             responses,
             seat_modes.sharing,
+            seat_modes.time_limits,
             self.job_steps,
             admission,
             acquirer,
@@ -342,7 +343,7 @@ class ClientComponents:
         self.proof_issuer = proof_issuer = ProofIssuer(
             context,
             grants,
-            self._checkin_processor,
+            seat_modes.ends,
             self.proof_signer,
             self.code_selector,
             pricing,

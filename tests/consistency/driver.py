@@ -526,6 +526,8 @@ class Driver:
                 session.server = result.server
             await pool.advance(0.25)
         if result.status == "lost":
+            if result.code != "not_licensed":  # Those are left to time out, as older clients do.
+                await self._call(pool.server(name).checkin(CheckinRequest([checkout.token])))
             self.events.append(v.Lost(request.id, checkout.feature, result.code))
             session.checkouts.remove(checkout)
             session.status = "running" if session.checkouts else "ended"

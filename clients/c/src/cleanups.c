@@ -119,4 +119,16 @@ static void run_cleanups(struct session *session) {
         session->client->cleanups = cleanup;
         unlock();
     }
+    lock();
+    if (session->client->confirms_until > 0) cond_notify_all(&session->client->changed);
+    session->client->confirms_until = 0;
+    unlock();
+}
+
+/* Wait briefly for the pool to free lost seats, which a new checkout may need. */
+static void wait_for_confirmations(struct client *client) {
+    lock();
+    while (!client->by_hand && !client->closing && clock_s() < client->confirms_until)
+        cond_wait_for(&client->changed, max_of(0, client->confirms_until - clock_s()));
+    unlock();
 }

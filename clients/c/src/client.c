@@ -242,6 +242,7 @@ struct client {
     struct claim *claims; /* newest first */
     struct seat *seats;
     struct cleanup *cleanups;
+    double confirms_until; /* checkouts wait for the cleanups until then */
     struct returned_seat *returned;
     struct unsaved_file *unsaved;
     unsigned long long events;

@@ -1,5 +1,7 @@
 /* ---- Heartbeats. licraft/client/checkouts/heartbeat_timing.py explains the timing. ---- */
 
+#define CONFIRMATION_S 0.5 /* how long a checkout waits for the checkin of a lost seat */
+
 /* Return the heartbeat timeout for the seats' home server, or the longer timeout for another
    server, which may have to contact the home server. At a possible load balancer, the timeout
    leaves time for several more attempts. */
@@ -137,6 +139,11 @@ static void apply_heartbeat_result(struct client *client, struct seat *seat, str
         schedule_retry(client, seat); /* this client's request for a new proof may have ended it */
     } else if (json_equals(status, "lost") && check_held(seat)) {
         json_string(json_member(result, "code"), text, sizeof text);
+        if (strcmp(text, "not_authorized")) {
+            /* The pool keeps the seat until this checkin confirms the loss. */
+            queue_cleanup(client, server, NULL, build_checkin_body(seat->token), seat->ttl);
+            client->confirms_until = clock_s() + CONFIRMATION_S;
+        }
         lose_seat(seat, !strcmp(text, "removed") ? "an administrator revoked the checkout"
                         : !strcmp(text, "idle")  ? "the seat was idle for too long"
                         : !strcmp(text, "time_limit")

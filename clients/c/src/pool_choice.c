@@ -68,6 +68,7 @@ static int check_out_unless_silent(struct client *client, struct acquire_request
 /* Check out at the first pool that has the features, or only at `acquire->route` if that is set.
    Returns a result code and sets `acquire->why`. */
 static int check_out_anywhere(struct client *client, struct acquire_request *acquire) {
+    wait_for_confirmations(client);
     if (acquire->route || client->unreachable.code) return check_out_any(client, acquire);
     struct route *first = recall_route(client, acquire->wants->feature);
     for (;;) {

@@ -156,6 +156,7 @@ def reacquire_with_grace(client: Client, seats: Seats, grace_s: float | None) ->
 
 
 def _set_grace(client: AsyncClient, checkout: HeldCheckout, grace_s: float | None) -> None:
+    checkout.runs_until_checkin = True  # The command runs until it has been terminated.
     # The pool's setting may still change, so even with 0 the client must call `_reacquire`.
     checkout.grace_s = FALLBACK_GRACE_S if grace_s is None else grace_s
     checkout.reacquire = partial(_reacquire, client, checkout, grace_s)

@@ -26,7 +26,11 @@ from licraft.util.value_parsing import format_duration
 _BATCH_SIZE = 1000
 _PRODUCT_FIELDS = ("product", "product_seats", "mean_seats")
 """The fields that are printed only if a checkout has a product."""
-_REASONS = {"time_limit": "time limit reached", "released": "released by its user"}
+_REASONS = {
+    "time_limit": "time limit reached",
+    "released": "released by its user",
+    "no_seats": "no seats left",
+}
 _OPTIONAL_COLUMNS = ("SERVERS", "APP", "DURATION", "HOST")
 
 COLUMNS: Columns[CheckoutRow] = {

@@ -125,9 +125,9 @@ class AsyncSeatMethods(AsyncMethodsBase):
     async def release_seat(self, checkout: str) -> OwnSeat:
         """Release a checkout of this client's user, if the pool's policy allows it.
 
-        The seats become free once the holding application has been notified or its TTL has expired,
-        so pass `wait` to the next `checkout`. Raises Denied or InvalidRequest, with the reason, if
-        the release is not allowed.
+        The seats become free once the holding application has confirmed the loss or its TTL has
+        expired, so pass `wait` to the next `checkout`. Raises Denied or InvalidRequest, with the
+        reason, if the release is not allowed.
         """
         return await self._send_mutating_request(
             "POST", _RELEASES_PATH, OwnSeat, ReleaseRequest(checkout, self.info.user)

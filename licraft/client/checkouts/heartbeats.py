@@ -211,7 +211,9 @@ class HeartbeatSender:
         chance: Callable[[], float],
         give_back: Callable[[Sequence[str], str], None],
         verifier: LicenseProofVerifier | None = None,
+        confirm_loss: Callable[[HeldCheckout, str], None] | None = None,
     ) -> None:
+        self._confirm_loss = confirm_loss
         self._verifier = verifier
         self._transport = transport
         self._server_selector = server_selector
@@ -548,7 +550,10 @@ class HeartbeatSender:
             # While a request to replace the checkout is unanswered, `lost` may just mean that it
             # succeeded. `proof_renewal` then repeats it, and the seat still expires on time.
             detail = _LOSS_MESSAGES_BY_CAUSE.get(result.cause or "", "")
-            checkout.mark_lost(result.code or "lost", detail)
+            code = result.code or "lost"
+            is_new = checkout.mark_lost(code, detail).reason == code  # It may have expired first.
+            if is_new and self._confirm_loss and not _is_token_from_other_pool(result):
+                self._confirm_loss(checkout, url)
         elif result.status == "pending":
             self._handle_pending_result(renewal, url, result)
             return True

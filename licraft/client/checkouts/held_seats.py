@@ -66,7 +66,7 @@ IDLE_WARNING_S = 60.0
 longer.
 """
 OLD_SEAT_S = 0.5
-"""How long reacquiring waits for the checkin of the expired seats."""
+"""How long a request for new seats waits for the checkin of expired or lost ones."""
 ASK_AT_ONCE = 10
 """The number of slots for concurrent requests to reacquire expired checkouts."""
 
@@ -120,6 +120,7 @@ class CheckoutManager:
             chance=chance,
             give_back=self.check_in_in_background,
             verifier=verifier,
+            confirm_loss=self._confirm_loss,
         )
         self._proof_renewer = verifier and ProofRenewer(
             transport, server_selector, clock, verifier, self.check_in_in_background, read_timeout_s
@@ -143,6 +144,7 @@ class CheckoutManager:
         self._warned_expiries: set[tuple[str, str | None]] = set()
         self._heartbeat_tasks: set[asyncio.Task[None]] = set()
         self._background_tasks: set[asyncio.Task[object]] = set()
+        self._confirmations: set[asyncio.Task[object]] = set()
 
     @cached_property
     def _background_context(self) -> Context:
@@ -223,6 +225,7 @@ class CheckoutManager:
             self.__dict__.pop(bound, None)
         self._heartbeat_tasks = set()
         self._background_tasks = set()
+        self._confirmations = set()
         held = self.list_checkouts()
         self._renewals = {}
         self._reacquire_tasks = {}
@@ -278,6 +281,21 @@ class CheckoutManager:
         }
         if unused := [token for token in tokens if token not in kept]:
             self.run_in_background(self.check_in(unused, owner_url))
+
+    def _confirm_loss(self, checkout: HeldCheckout, url: str) -> None:
+        """Check in a checkout that the server at `url` has ended, so that it frees the seats."""
+        checkout.url = url
+        if checkout.runs_until_checkin:
+            checkout.is_loss_unconfirmed = True
+            return
+        task = self.run_in_background(self.check_in([checkout.token], url))
+        self._confirmations.add(task)
+        task.add_done_callback(self._confirmations.discard)
+
+    async def wait_for_confirmations(self) -> None:
+        """Wait briefly for the pool to free lost seats, which a new checkout may need."""
+        if self._confirmations:
+            await asyncio.wait(self._confirmations, timeout=OLD_SEAT_S)
 
     async def wait_for_background_tasks(self, timeout_s: float) -> bool:
         """Wait for the background tasks, and return whether all of them finished in time.

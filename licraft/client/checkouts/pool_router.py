@@ -79,6 +79,7 @@ class PoolLink(Struct, eq=False):
                 unreached.append(error)
             raise error
         self.skip_until_s = -math.inf
+        await self.manager.wait_for_confirmations()
         try:
             if self.crash_recovery is not None:
                 return await self.crash_recovery.check_out(request, unreached)

@@ -98,6 +98,9 @@ class HeldCheckout:
         """Whether another process can get this same checkout, by repeating its request."""
         self.application_id: str | None = None
         """The `id` that the application gave. Repeating it may return this same checkout."""
+        self.runs_until_checkin = False
+        """Whether the holder needs time to stop, so that only its checkin may confirm a loss."""
+        self.is_loss_unconfirmed = False
         self.token_refused = False
         self.last_gap = ""
         self.until: str | None = None
@@ -255,7 +258,10 @@ class HeldCheckout:
         self.expires_in_days = count_days_left(last_day, utc_now().date()) if last_day else None
 
     def mark_checked_in(self) -> bool:
-        """Record that the holder checked in, and return whether the checkout was still valid."""
+        """Record that the holder checked in, and return whether its server must be told."""
+        if self.is_loss_unconfirmed:
+            self.is_loss_unconfirmed = False
+            return True
         before = self.current_validity()
         after = self._apply_validity_transition(lambda validity, now: validity.after_checkin(now))
         self.finalize_loss("it had already expired when it was checked in")

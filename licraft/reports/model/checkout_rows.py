@@ -16,7 +16,7 @@ class CheckoutRow(Struct, gc=False):
 
     `start` is None if the log does not contain the grant. `end` is None if the status is `open` or
     `unknown`. `seconds` is how long the seats were held, or have been held so far. `reason` says
-    why a checkout was revoked, if the log records it: `time_limit`, `released` or `removed`.
+    why a checkout was revoked, if the log records it, such as `time_limit`, `idle` or `released`.
 
     A row of kind `loop` aggregates a number of brief `checkouts` between its `start` and `end`, and
     `seconds` is their total duration.

@@ -49,6 +49,7 @@ from licraft.server.checkout.model.grant_plan import AdmissionOptions, GrantPlan
 from licraft.server.checkout.model.responses import ResponseBuilder
 from licraft.server.checkout.model.seat_request import SeatRequest, request_own_seats
 from licraft.server.checkout.modes.sharing import SharedSeatManager
+from licraft.server.checkout.modes.time_limits import TimeLimitTracker
 from licraft.server.checkout.quotas.job_steps import JobStepManager
 from licraft.server.checkout.quotas.missing_claims import MissingClaimFinder
 from licraft.server.consensus.server_lease import ServerLease
@@ -77,6 +78,7 @@ class FailoverHandler:
         mover: CheckoutMover,
         responses: ResponseBuilder,
         sharing: SharedSeatManager,
+        time_limits: TimeLimitTracker,
         job_steps: JobStepManager,
         admission: AdmissionController,
         acquirer: SeatAcquirer,
@@ -93,6 +95,7 @@ class FailoverHandler:
         self._mover = mover
         self._responses = responses
         self._sharing = sharing
+        self._time_limits = time_limits
         self._job_steps = job_steps
         self._admission = admission
         self._acquirer = acquirer
@@ -371,6 +374,8 @@ class FailoverHandler:
             return self._build_pending_result(fields)
         if self._job_steps.may_reacquire(fields):
             return self._reacquire_job_step_seats(fields)
+        if (left_s := self._time_limits.seconds_left(fields)) is not None and left_s <= 0:
+            return HeartbeatResult(fields.id, "lost", code=DenialCode.TIME_LIMIT)
         seats = self._grants.state.table.features.get(fields.feature)
         ledger = self._grants.ledger
         id = fields.id

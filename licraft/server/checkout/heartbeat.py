@@ -46,9 +46,6 @@ log = logging.getLogger(__name__)
 _RETRY_S = 1.0
 _FORWARD_TIMEOUT_S = 0.3
 _COMMIT_TIMEOUT_S = 1.5
-_REVOCATION_TIMEOUT_S = 0.3
-_FORWARDED_REVOCATION_TIMEOUT_S = 0.125
-"""Half of the time that `RpcBatcher.run_in_time` allows."""
 
 HeartbeatsResult = tuple[int, HeartbeatAnswer | Problem]
 CheckinResult = tuple[int, CheckinAnswer | Problem]
@@ -134,8 +131,6 @@ class HeartbeatCheckinHandler:
             response.add_done_callback(lambda _: [each.cancel() for each in waiting.values()])
             return response
         self._limit_renewals(entries)
-        if self._seat_modes.revoker.pending and any(e.result.status == "lost" for e in entries):
-            return asyncio.ensure_future(self._respond_when_freed(request, entries, is_forwarded))
         return self._respond(request, entries, is_forwarded)
 
     def _renew(
@@ -152,8 +147,12 @@ class HeartbeatCheckinHandler:
                 return HeartbeatResult("", "lost", code=DenialCode.NOT_AUTHORIZED)
         if self._is_grace_ending and self._expiry.has_grace_ended(entry.fields):
             return HeartbeatResult(entry.fields.id, "lost", code=DenialCode.NOT_LICENSED)
+        if self._seat_modes.ends.by_id and (ended := self._repeat_end(entry)):
+            return ended
         timeouts = self._seat_modes.idle_timeouts
         if (idle_s or timeouts.reports) and (ended := timeouts.end_if_idle(entry, idle_s)):
+            return ended
+        if self._terminator.is_needed and (ended := self._terminator.end_if_due(entry)):
             return ended
         if rosters and (checkout is None or checkout.id in rosters):
             checkout = sharing.record_heartbeat(token, checkout)
@@ -170,6 +169,12 @@ class HeartbeatCheckinHandler:
                 checkout, token, request.nonce or None, ttl_s
             )
         return HeartbeatResult(checkout.id, "renewed", ttl_s)
+
+    def _repeat_end(self, entry: HeartbeatEntry) -> HeartbeatResult | None:
+        """Return the result for a holder that has already lost its checkout here, or None."""
+        sharing = self._seat_modes.sharing
+        checkout = sharing.find_checkout(entry.token) or sharing.find_by_old_token(entry.fields)
+        return None if checkout is None else self._seat_modes.ends.repeat_result(checkout, entry)
 
     async def _finish_later(
         self,
@@ -189,18 +194,6 @@ class HeartbeatCheckinHandler:
         self._limit_renewals(entries)
         if request.nonce:
             await self._proof_issuer.count_reacquired_seats(entries, request.nonce)
-        return await self._respond_when_freed(request, entries, is_forwarded)
-
-    async def _respond_when_freed(
-        self, request: HeartbeatRequest, entries: list[HeartbeatEntry], is_forwarded: bool
-    ) -> HeartbeatsResult:
-        """Respond once the revoked seats are free, so that the next request can get them."""
-        if self._seat_modes.revoker.pending:
-            lost = (each.result.id for each in entries if each.result.status == "lost")
-            # A late response to a peer is dropped, with all the renewals in its batch.
-            forwarded_s = min(_FORWARDED_REVOCATION_TIMEOUT_S, self.state.lease_s / 12)
-            within_s = forwarded_s if is_forwarded else _REVOCATION_TIMEOUT_S
-            await self._seat_modes.revoker.wait(lost, within_s)
         return self._respond(request, entries, is_forwarded)
 
     def _limit_renewals(self, entries: list[HeartbeatEntry]) -> None:

@@ -47,7 +47,6 @@ from licraft.schema.license_proofs import (
 )
 from licraft.server.checkout.eligibility.named_users import has_proved_place
 from licraft.server.checkout.eligibility.pricing import Pricing
-from licraft.server.checkout.ending.checkin import CheckinProcessor
 from licraft.server.checkout.model.acquire_request import AcquiredCheckout
 from licraft.server.checkout.proof_failures import ProofFailures
 from licraft.server.consensus.proposer import COMMIT_TIMEOUT_S, wait_for_outcome
@@ -62,6 +61,7 @@ from licraft.server.license.proof_signer import ProofSigner
 from licraft.server.license.terms import CodeGroup
 from licraft.server.seats.grants import GrantManager
 from licraft.server.seats.heartbeat_entries import HeartbeatEntry
+from licraft.server.seats.pending_ends import PendingEnds
 from licraft.server.seats.token_fields import TokenFields, client_fields
 from licraft.server.seats.tokens import decode_trusted_token
 
@@ -101,7 +101,7 @@ class ProofIssuer:
         self,
         context: ServerContext,
         grants: GrantManager,
-        checkin_processor: CheckinProcessor,
+        ends: PendingEnds,
         proof_signer: ProofSigner,
         code_selector: CodeSelector,
         pricing: Pricing,
@@ -112,7 +112,7 @@ class ProofIssuer:
         self._context = context
         self._server = context.name
         self._grants = grants
-        self._checkin_processor = checkin_processor
+        self._ends = ends
         self._proof_signer = proof_signer
         self._code_selector = code_selector
         self._first_nonces: dict[str, tuple[str, LedgerCheckout]] = {}
@@ -307,8 +307,7 @@ class ProofIssuer:
                 checkout.id, checkout.feature, checkout.count, code_filter
             )
             if denial is DenialCode.NO_SEATS:
-                self._checkin_processor.check_in(checkout, result.token or "")
-                entry.result = HeartbeatResult(result.id, "lost", code=denial)
+                entry.result = self._ends.end(checkout, entry, denial)
             elif denial is not None:
                 entry.result = HeartbeatResult(result.id, "pending", retry_after=_RETRY_S)
 

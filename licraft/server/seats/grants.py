@@ -123,6 +123,8 @@ class GrantManager:
         self.on_revoke: Callable[[str], None] = lambda _: None
         self.on_end: Callable[[str], None] = lambda _: None
         self.watched: Container[str] = ()
+        # Returns why the pool had ended a checkout that has now expired, or "" (see `PendingEnds`).
+        self.find_end_reason: Callable[[LedgerCheckout], str] = lambda _: ""
 
     @property
     def state(self) -> PoolState:
@@ -523,7 +525,7 @@ class GrantManager:
         if id in self.ledger.departing:
             self._ledger_file.append_grant(self.ledger.departing[id])
 
-    def revoke(self, id: str) -> bool:
+    def revoke(self, id: str, reason: str = "") -> bool:
         """End a checkout permanently, and free its seats at once. Return False if it is unknown.
 
         If a client may still have a valid token for it, use `Revoker.revoke` instead.
@@ -532,7 +534,10 @@ class GrantManager:
         self.tombstones.mark_permanently_ended(id, known.client if known is not None else None)
         if id in self.watched:
             self.on_revoke(id)
-        return self.checkin(id, EventKind.REVOKED) is not None
+        if self.checkin(id, EventKind.REVOKED) is None:
+            return False
+        self._events.set_end_reason(id, reason)
+        return True
 
     def expire_checkouts(self) -> bool:
         """End a batch of checkouts that were not renewed in time.
@@ -541,8 +546,13 @@ class GrantManager:
         """
         duration_s = checkout_expiry_time(0.0, self.state.longest_ttl_s, self.state.drift)
         freed: dict[str, FeatureQueue] = {}
+        ended: dict[str, str] = {}
         now = self._clock.now()
         for checkout in self.ledger.expire(now, duration_s):
+            if reason := self.find_end_reason(checkout):
+                self.ledger.grant(checkout, now)
+                ended[checkout.id] = reason
+                continue
             self.tombstones.mark_lost(checkout.id)
             # Usage reports take a heartbeat at the restart to mean that the real one is unknown.
             checkout.heard_s = max(checkout.heard_s, self._loaded_s)
@@ -559,6 +569,8 @@ class GrantManager:
         # The ledger file only buffers the ends until its next flush, so the tombstones are written
         # first. After a crash, a checkout in neither file would count as checked in, not as lost.
         self.tombstones.flush()
+        for id, reason in ended.items():
+            self.revoke(id, reason)
         for queue in freed.values():
             self.serve_queue(queue)
         return self.ledger.has_more_to_expire(now, duration_s)

@@ -49,19 +49,18 @@ class Revoker:
         self._grants = grants
         self._rosters = rosters
         self._ledger_file = ledger_file
-        self._events = events
         self.pending: dict[str, asyncio.Task[bool]] = {}
         """The revocations that have not freed their seats yet, by checkout ID."""
         events.listeners.append(self._lift_fence_of_reused_id)
 
-    def revoke(self, id: str, reason: str = "") -> bool:
+    def revoke(self, id: str) -> bool:
         """Stop renewing a checkout, and start to end it. Return False if it is unknown."""
         if id in self.pending:
             return True
         grants = self._grants
         # A lingering seat has no client, and a job step returns its seats through the log anyway.
         needs_fence = not (id.startswith(LINGERING) or grants.state.find_lending_entry(id))
-        end = partial(self._end, id, reason)
+        end = partial(grants.revoke, id)
         return (needs_fence and self.end_after_fence(id, end)) or end()
 
     def end_after_fence(self, id: str, end: Callable[[], object]) -> bool:
@@ -84,12 +83,6 @@ class Revoker:
         if tasks:
             await asyncio.wait(tasks, timeout=within_s)
         return all(task.done() and not task.cancelled() and task.result() for task in tasks)
-
-    def _end(self, id: str, reason: str) -> bool:
-        is_known = self._grants.revoke(id)
-        if is_known:
-            self._events.set_end_reason(id, reason)
-        return is_known
 
     async def _fence_and_end(self, checkout: LedgerCheckout, end: Callable[[], object]) -> bool:
         id = checkout.id

@@ -366,6 +366,18 @@ def test_time_limit_is_announced_as_a_release_request_and_ends_the_seat(pool, cl
     assert "reached the time limit" in program.held().text
 
 
+def test_a_loss_is_confirmed_before_the_next_checkout(pool, claims):
+    server = pool.members[0]
+    server.plan(GRANT, granting(server, heartbeat=0.1))
+    server.plan(BEAT, heartbeat_reply("lost", code="time_limit"))
+    program = claims(pool.urls)
+    program.request()
+    assert program.until(ENDED) == [GRANTED, ENDED]
+    assert program.take(seat=1).held
+    (confirmation,) = server.calls(CHECKIN)
+    assert confirmation["tokens"] == server.calls(BEAT)[0]["tokens"]
+
+
 def test_unread_events_are_bounded(pool, claims):
     pool.members[0].plan(GRANT, granting(pool.members[0], idle_after=50))
     program = claims(pool.urls)

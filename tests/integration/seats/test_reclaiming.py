@@ -2,6 +2,8 @@
 
 import subprocess
 import sys
+import time
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from support.real.processes import wait_for
@@ -51,6 +53,17 @@ def test_clients_are_warned_and_then_lose_their_seats_at_the_time_limit(pool):
     assert warning.startswith("licraft: time limit: you will lose 1 seat of sim in ")
     assert "has reached the time limit" in loss
     assert job.returncode != 0
+
+
+def test_the_seat_of_a_job_is_free_as_soon_as_the_job_has_stopped(make_pool, tmp_path):
+    pool = make_pool({"cad": 1, "sim": 1}, servers=1, ttl_s=24.0)
+    script = "trap 'sleep 1; touch stopped; exit' TERM; touch started; while :; do sleep 0.1; done"
+    with Client(pool.urls.values(), pool.admin) as client, ThreadPoolExecutor() as threads:
+        client.install_policy(POLICY)
+        threads.submit(licraft, pool, "exec", "sim", "--", "sh", "-c", f"cd {tmp_path}; {script}")
+        wait_for((tmp_path / "started").exists, 30, "the job runs")
+        client.checkout("sim", wait=60)
+        assert time.time() - (tmp_path / "stopped").stat().st_mtime < 8
 
 
 def test_a_policy_check_names_the_holder_of_an_idle_seat(pool, tmp_path):

@@ -77,6 +77,7 @@ async def test_shared_seat_stays_with_the_active_client_when_another_is_idle(idl
         assert await beat(pool, seats, [700.0]) == [("lost", "idle")]
         assert await beat(pool, [busy], [0.0]) == [("renewed", None)]
         assert await beat(pool, [busy], [700.0]) == [("lost", "idle")]
+        await pool.checkin(pool.leader, seats[0].token, busy.token)
         assert not pool.server(pool.leader).grants.ledger.in_use["cad"]
 
 

@@ -47,6 +47,8 @@ async def release(pool, id, user="ann", server="alpha"):
 
 async def beat(pool, server, seat):
     (result,) = await pool.heartbeat(server, seat.token)
+    if result.status == "lost":
+        await pool.checkin(server, seat.token)
     return result.code or result.status
 
 

@@ -158,6 +158,7 @@ async def test_the_owner_learns_how_long_a_seat_has_been_idle():
         idle = HeartbeatRequest([granted.token], idle=[granted.idle_after + 1])
         _, answer = await pool.server("beta").heartbeat(idle)
         assert (answer.results[0].status, answer.results[0].code) == ("lost", "idle")
+        await pool.checkin("beta", granted.token)
         assert used(pool) == 0
 
 

@@ -409,6 +409,7 @@ async def test_seat_revoked_for_idleness_cannot_be_reacquired():
         _, seat = await pool.checkout("gamma", CheckoutRequest("cad", client=ANN))
         (result,) = await report_idle_times(pool, "gamma", [seat.token], [600.0])
         assert result.code == "idle"
+        await pool.until(lambda: in_use(pool, "gamma") == 0)
         await assert_token_is_dead(pool, seat.token)
 
 

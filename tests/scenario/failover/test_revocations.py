@@ -1,12 +1,10 @@
-"""A server fails right after it has ended a checkout whose client still has a valid token."""
+"""A server fails right after it has revoked a checkout whose client still has a valid token."""
 
 import asyncio
 
 import pytest
-from support.virtual import named_users
 from support.virtual.failover_helpers import (
     TTL_S,
-    in_use,
     make_failover_pool,
     wait_until_marked_down,
 )
@@ -21,7 +19,6 @@ from support.virtual.reused_seats import (
 from support.virtual.scenario_helpers import (
     fate_of,
     heartbeat_and_confirm,
-    report_idle_times,
 )
 
 from licraft.api.access import AccessControl, SharedTokens
@@ -33,8 +30,6 @@ from licraft.api.web_ui import WebUi
 from licraft.core import state_version
 from licraft.core.log.commands import FenceCheckout
 from licraft.schema.checkouts import CheckoutRequest
-from licraft.schema.policies import PolicyRequest
-from licraft.schema.release_own_seats import ReleaseRequest
 from licraft.testing import COMMITTED, LOST, late
 
 
@@ -47,47 +42,9 @@ async def delete(pool, id):
     return (await router.route_request(request, "192.0.2.7").handle(b"")).status
 
 
-async def add_rule(pool, verb, more=""):
-    text = f"number: 1\nrules:\n- {verb}: cad\n  for: ann\n{more}"
-    await pool.server("gamma").admin.change_handlers.install_policy(PolicyRequest(text))
-    await pool.advance(0.5)
-
-
-async def lose_at_heartbeat(pool, seat, code, idle=()):
-    """Send the heartbeat that ends a checkout. Its client does not get the response."""
-    (result,) = await report_idle_times(pool, "gamma", [seat.token], idle)
-    assert result.code == code
-
-
 async def revoked(pool):
     seat = await fill(pool)
     assert await delete(pool, seat.id) == 204
-    return seat
-
-
-async def idle(pool):
-    seat = await fill(pool)
-    await add_rule(pool, "idle", "  time: 10m\n")
-    await lose_at_heartbeat(pool, seat, "idle", [601.0])
-    return seat
-
-
-async def time_limit(pool):
-    await pool.install({"cad": 6})
-    await add_rule(pool, "max_time", "  time: 1s\n")
-    seat = await fill(pool)
-    await pool.heartbeat("gamma", seat.token)  # This one gets the warning.
-    await pool.advance(1.5)
-    await lose_at_heartbeat(pool, seat, "time_limit")
-    return seat
-
-
-async def released(pool):
-    seat = await fill(pool)
-    await add_rule(pool, "self_release")
-    await pool.server("gamma").admin.self_release.release(ReleaseRequest(seat.id, "ann"))
-    await pool.advance(0.1)
-    await lose_at_heartbeat(pool, seat, "released")
     return seat
 
 
@@ -98,40 +55,21 @@ def cut_power(pool, *names):
         (pool.data_dir(name) / "former.log").unlink(missing_ok=True)
 
 
-@pytest.mark.parametrize("end", [revoked, idle, time_limit, released])
 @pytest.mark.parametrize("version", [VERSION_OF_1_1, state_version.LATEST_STATE_VERSION])
-async def test_no_peer_adopts_a_revoked_checkout(monkeypatch, version, end):
+async def test_no_peer_adopts_a_revoked_checkout(monkeypatch, version):
     monkeypatch.setattr(state_version, "LATEST_STATE_VERSION", version)
     async with make_failover_pool() as pool:
-        old = await end(pool)
+        old = await revoked(pool)
         new = await take(pool, BOB)
         pool.crash("gamma")
         await wait_until_marked_down(pool, "gamma")
         await assert_only_new_holder_is_renewed(pool, "beta", old, new)
 
 
-async def test_no_peer_adopts_the_checkout_of_a_removed_named_user():
-    async with make_failover_pool() as pool:
-        await named_users.install(pool, named_users.sign(pool, count=6, named_users=6))
-        for user in ("ann", "bob"):
-            await named_users.assign(pool, user)
-        await pool.advance(0.5)
-        old = await take(pool, ANN)
-        await named_users.remove(pool, "ann")
-        await pool.advance(0.5)
-        await lose_at_heartbeat(pool, old, "removed")
-        new = await take(pool, BOB)
-        pool.crash("gamma")
-        await wait_until_marked_down(pool, "gamma")
-        await assert_only_new_holder_is_renewed(pool, "beta", old, new)
-        assert in_use(pool, "beta") == 2
-
-
-@pytest.mark.parametrize("end", [revoked, idle, released])
 @pytest.mark.parametrize("restarted", [("alpha", "beta"), ("alpha", "beta", "gamma")])
-async def test_a_revocation_survives_a_power_failure_of_all_servers(restarted, end):
+async def test_a_revocation_survives_a_power_failure_of_all_servers(restarted):
     async with make_failover_pool() as pool:
-        old = await end(pool)
+        old = await revoked(pool)
         new = await take(pool, BOB)
         cut_power(pool, *pool.names)
         servers = [pool.start(name, reboot=True) for name in restarted]
@@ -242,23 +180,13 @@ async def test_a_revocation_that_an_adoption_overtakes_is_not_reported_as_done()
         assert await deleting == 503
 
 
-async def test_a_slow_revocation_does_not_fail_a_batch_of_forwarded_heartbeats():
-    async with make_failover_pool() as pool:
-        await pool.install({"cad": 12})
-        await add_rule(pool, "idle", "  time: 10m\n")
-        tokens = [(await take(pool, client)).token for client in (ANN, BOB)]
-        pool.log.fate = fate_of(FenceCheckout, late(0.4))
-        ended, busy = await report_idle_times(pool, "beta", tokens, [601.0, 0.0])
-        assert (ended.code, busy.status) == ("idle", "renewed")
-
-
 async def test_a_request_with_the_id_of_a_pending_revocation_can_be_repeated():
     async with make_failover_pool() as pool:
         old = await fill(pool, id="render")
-        await add_rule(pool, "idle", "  time: 10m\n")
         pool.log.fate = fate_of(FenceCheckout, late(1.0))
-        await lose_at_heartbeat(pool, old, "idle", [601.0])
+        deleting = asyncio.ensure_future(delete(pool, old.id))
+        await pool.advance(0.1)
         again = CheckoutRequest("cad", 2, id="render", client=ANN)
         assert (await pool.checkout("gamma", again))[0] == 503
-        await pool.advance(1.0)
+        assert await deleting == 204
         assert (await pool.checkout("gamma", again))[0] == 201

@@ -249,7 +249,7 @@ async def test_each_client_has_its_own_idle_rule(first):
         request = HeartbeatRequest([ann.token, bob.token], idle=[700, 700])
         _, answer = office.pool.server("beta").heartbeat(request)
         assert [each.status for each in answer.results] == ["lost", "renewed"]
-        assert await office.beat(ann) == "removed"
+        assert await office.beat(ann) == "idle"
 
 
 @either_order

@@ -207,6 +207,7 @@ async def test_seat_is_revoked_when_its_client_is_idle_for_too_long(pool):
         assert (await heartbeat(pool, server, seat.token, 899.0)).status == "renewed"
         lost = await heartbeat(pool, server, seat.token, 900.0)
         assert (lost.status, lost.code) == ("lost", "idle")
+        await pool.checkin(server, seat.token)
         assert isinstance(await request_seat(pool, server, "bob"), Authorization)
         (again,) = await pool.heartbeat(server, seat.token)
         assert again.status == "lost"

@@ -57,6 +57,7 @@ class SimulatedHolder:
             self.warnings.setdefault(self.last.ask.id, self.pool.now() - self.began_s)
         if self.last.status == "lost" and self.lost is None:
             self.lost = self.last.code, self.pool.now() - self.began_s
+            await self.pool.checkin(server, self.token)
 
     def ended_on_time(self):
         (warned_s,), (code, lost_s) = self.warnings.values(), self.lost
@@ -127,8 +128,8 @@ async def test_an_old_token_gets_no_seats_after_the_limit(pool):
         request = CheckoutRequest("cad", client=ann.client, instead_of=ann.token)
         _, refusal = await pool.checkout("alpha", request)
         assert (refusal.code, refusal.cause) == ("limit_reached", "time_limit")
-        await ann.beat("alpha")
-        assert ann.last.code == "time_limit"
+        (result,) = await pool.heartbeat("alpha", ann.token)
+        assert result.code == "time_limit"
         assert isinstance((await SimulatedHolder(pool, "bob").start()).seat, Authorization)
 
 

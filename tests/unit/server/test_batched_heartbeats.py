@@ -45,7 +45,7 @@ class Bench:
             "seat_modes": SimpleNamespace(
                 sharing=SimpleNamespace(sharers={}, rosters=SimpleNamespace(by_token={})),
                 idle_timeouts=SimpleNamespace(reports={}, is_announcing=False),
-                revoker=SimpleNamespace(pending={}),
+                ends=SimpleNamespace(by_id={}),
             ),
             "terminator": SimpleNamespace(is_needed=False),
             "failover": SimpleNamespace(heartbeat=self._heartbeat),

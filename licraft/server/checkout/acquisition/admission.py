@@ -240,7 +240,8 @@ class AdmissionController:
         grants = self._grants
         sharing = self._seat_modes.sharing
         lost = options.lost
-        if lost is None and id in self._seat_modes.revoker.pending:
+        is_ending = id in self._seat_modes.revoker.pending or self._seat_modes.ends.has_ended(id)
+        if lost is None and is_ending:
             detail = "the earlier checkout with this id is still being revoked: try again"
             return Problem(503, DenialCode.NO_QUORUM, detail, retry_after=0.1)
         is_taken = grants.ledger.get(id) is not None or grants.has_moved_away(id)

@@ -82,14 +82,18 @@ class CheckinProcessor:
         """Check in the checkout that `token` identifies.
 
         Its seats are freed, unless other clients share them or they linger (stay held for the same
-        user for a while).
+        user for a while). If the pool has ended the checkout, this is its holder's confirmation.
         """
+        reason = self._seat_modes.ends.find_reason(checkout, token)
         if not is_step_checkout(checkout.id):
             if self._seat_modes.sharing.remove_client(checkout, token):
                 return
-            if self._seat_modes.lingering.start_lingering(checkout):
+            if not reason and self._seat_modes.lingering.start_lingering(checkout):
                 return
-        self._grants.checkin(checkout.id)
+        if reason:
+            self._grants.revoke(checkout.id, reason)
+        else:
+            self._grants.checkin(checkout.id)
 
     def check_in_locally(self, token: str, fields: TokenFields) -> str:
         """Check in a checkout on this server, even if the client's token is outdated.

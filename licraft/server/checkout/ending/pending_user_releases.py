@@ -1,9 +1,9 @@
 """Remote releases of checkouts whose applications have not been notified yet.
 
-A user can release their own checkout from another machine. Its seats stay in use until a heartbeat
-response notifies the application that holds them, or until the checkout's TTL expires. The old
-holder and the next one therefore never use a seat at the same time. Releases are broadcast to all
-servers, because the next heartbeat may arrive at any of them.
+A user can release their own checkout from another machine. Its seats stay in use until the
+application that holds them confirms the loss, or until the checkout's TTL expires. The old holder
+and the next one therefore never use a seat at the same time. Releases are broadcast to all servers,
+because the next heartbeat may arrive at any of them.
 """
 
 from __future__ import annotations

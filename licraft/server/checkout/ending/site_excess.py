@@ -111,7 +111,7 @@ class ExcessTerminator:
         allowance = _find_allowance(
             state, seats, retained, self._context.name, is_covered=now < covered_s
         )
-        notice_s = _NOTICE_TTLS * state.ttl_s * (2 if allowance.may_grow else 1)
+        notice_s = _NOTICE_TTLS * state.longest_ttl_s * (2 if allowance.may_grow else 1)
         before = excess.deadlines_s
         excess.deadlines_s = {}
         for checkout in sorted(checkouts, key=lambda each: (each.granted_at_s, each.id)):
@@ -122,8 +122,8 @@ class ExcessTerminator:
                 end_s = math.inf
             elif end_s == math.inf:
                 end_s = now + notice_s
-            elif end_s <= now:
-                self._grants.revoke(checkout.id)
+            elif end_s + state.longest_ttl_s * state.drift <= now:  # No `ttl` outlasts `end_s`.
+                self._grants.revoke(checkout.id, DenialCode.NO_SEATS)
             excess.deadlines_s[checkout.id] = end_s
 
     def limit_renewals(self, entries: Iterable[HeartbeatEntry]) -> None:
@@ -134,22 +134,21 @@ class ExcessTerminator:
             result = entry.result
             checkout = self._grants.ledger.get(result.id)
             if result.ttl is not None and checkout is not None and checkout.feature in overdrawn:
-                entry.result = self._limit_renewal(checkout, entry.fields.id, result)
+                entry.result = self._limit_renewal(checkout, entry)
 
-    def _limit_renewal(
-        self, checkout: LedgerCheckout, sent_id: str, result: HeartbeatResult
-    ) -> HeartbeatResult:
+    def _limit_renewal(self, checkout: LedgerCheckout, entry: HeartbeatEntry) -> HeartbeatResult:
+        result = entry.result
         excess = self._excess.get(checkout.feature)
         now = self._context.now()
         end_s = excess.deadlines_s.get(checkout.id) if excess else None
         if end_s == math.inf:
             return result
         if end_s is not None and end_s - now < MIN_TTL_S:
-            return HeartbeatResult(sent_id, "lost", code=DenialCode.NO_SEATS, cause=SITE_EXCESS)
+            return self._seat_modes.ends.end(checkout, entry, DenialCode.NO_SEATS, SITE_EXCESS)
         # After the lease that covered these seats, the parent has given them away by right.
         left_s = min(end_s or math.inf, self._leased_seats.covered_until_s(checkout.feature)) - now
         if left_s < MIN_TTL_S:
-            return HeartbeatResult(sent_id, "pending", retry_after=_RETRY_S)
+            return HeartbeatResult(entry.fields.id, "pending", retry_after=_RETRY_S)
         result.ttl = floor_to_ms(min(result.ttl or 0.0, left_s))
         if end_s is not None:
             site = f"site {self._leased_seats.uplink.connection.site}"

@@ -1,8 +1,8 @@
 """Termination of checkouts that reached a time limit, were released, or lost their named user.
 
-Such a checkout is ended at its next heartbeat. The check runs after the heartbeat has been
-processed, so it also covers a checkout that the heartbeat has just moved here from another server.
-It is skipped while `CheckoutTerminator.is_needed` is false.
+Such a checkout is ended at its next heartbeat (see `PendingEnds`). The check runs before the
+renewal, which would keep the seats for longer, and again for a checkout that the heartbeat has just
+moved here from another server. It is skipped while `CheckoutTerminator.is_needed` is false.
 """
 
 from __future__ import annotations
@@ -71,15 +71,17 @@ class CheckoutTerminator:
         """
         for entry in entries:
             if entry.result.ttl is not None:
-                self._end_if_due(entry)
+                entry.result = self.end_if_due(entry) or entry.result
             elif entry.result.code == DenialCode.REMOVED:
                 self._add_termination_reason(entry)
 
-    def _end_if_due(self, entry: HeartbeatEntry) -> None:
+    def end_if_due(self, entry: HeartbeatEntry) -> HeartbeatResult | None:
+        """End a checkout that may not be renewed, and return its result. Otherwise return None."""
+        is_renewed = entry.result.ttl is not None
         token = entry.current_token
         checkout = self._seat_modes.sharing.find_checkout(token)
         if checkout is None:
-            return  # The checkout is shared on another server, which has already checked it.
+            return None  # The checkout is on another server, which checks it.
         state = self._context.state
         limits = self._seat_modes.time_limits
         if self._may_be_released and self.releases.is_released(checkout.id, checkout.granted_at_s):
@@ -89,18 +91,16 @@ class CheckoutTerminator:
             state, checkout.feature, entry.read(token).client.user
         ):
             code = DenialCode.REMOVED
-        elif (left := limits.check_at_heartbeat(checkout, entry)) is None:
-            return
+        elif (left := limits.check_at_heartbeat(checkout, entry, warns=is_renewed)) is None:
+            return None
         elif left.seconds > 0:
-            entry.result.ends_in = round(left.seconds, 3)
-            entry.result.ask = left.warning
-            return
+            if is_renewed:
+                entry.result.ends_in = round(left.seconds, 3)
+                entry.result.ask = left.warning
+            return None
         else:
             code = DenialCode.TIME_LIMIT
-        if not self._seat_modes.sharing.remove_client(checkout, token):
-            self._seat_modes.revoker.revoke(checkout.id, code)
-        # If this heartbeat converted the checkout, the client still knows it by the old id.
-        entry.result = HeartbeatResult(entry.fields.id, "lost", code=code)
+        return self._seat_modes.ends.end(checkout, entry, code)
 
     def _add_termination_reason(self, entry: HeartbeatEntry) -> None:
         """Replace the generic reason `removed` with a time limit or the user's own release."""

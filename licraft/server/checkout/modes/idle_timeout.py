@@ -22,7 +22,7 @@ from licraft.server.license.manager import LicenseManager
 from licraft.server.license.terms import parse_duration_option
 from licraft.server.seats.grants import GrantManager
 from licraft.server.seats.heartbeat_entries import HeartbeatEntry
-from licraft.server.seats.revocations import Revoker
+from licraft.server.seats.pending_ends import PendingEnds
 from licraft.server.seats.token_fields import TokenFields
 from licraft.server.seats.tokens import decode_trusted_token
 from licraft.util.clock import Clock
@@ -34,14 +34,14 @@ class IdleTimeoutEnforcer:
     def __init__(
         self,
         grants: GrantManager,
-        revoker: Revoker,
+        ends: PendingEnds,
         policy_evaluator: PolicyEvaluator,
         license_manager: LicenseManager,
         sharing: SharedSeatManager,
         clock: Clock,
     ) -> None:
         self._grants = grants
-        self._revoker = revoker
+        self._ends = ends
         self._sharing = sharing
         self._policy_evaluator = policy_evaluator
         self._license_manager = license_manager
@@ -137,9 +137,7 @@ class IdleTimeoutEnforcer:
         ):
             self.reports[entry.token] = now, idle_s
             return None
-        if not self._sharing.remove_client(checkout, entry.token):
-            self._revoker.revoke(checkout.id)
-        return HeartbeatResult(checkout.id, "lost", code=DenialCode.IDLE)
+        return self._ends.end(checkout, entry, DenialCode.IDLE)
 
     def _forget_reports(self, before_s: float) -> None:
         while self.reports and next(iter(self.reports.values()))[0] < before_s:

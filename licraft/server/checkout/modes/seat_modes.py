@@ -25,6 +25,7 @@ from licraft.server.license.code_selection import CodeSelector
 from licraft.server.license.manager import LicenseManager
 from licraft.server.seats.checkout_ownership import find_client_checkout
 from licraft.server.seats.grants import GrantManager
+from licraft.server.seats.pending_ends import PendingEnds
 from licraft.server.seats.reusable_seat_offers import OfferDirectory
 from licraft.server.seats.revocations import Revoker
 from licraft.server.seats.sharer_rosters import SharerRosters
@@ -64,6 +65,7 @@ class SeatModes:
         self._server = server
         self._grants = grants
         self.revoker = revoker
+        self.ends = PendingEnds(grants, rosters)
         self.offers = offers = OfferDirectory(
             server, context.replicated, grants.wait_queue.reevaluate_seat_groups
         )
@@ -81,6 +83,7 @@ class SeatModes:
             code_selector,
             offers,
             self.time_limits,
+            self.ends,
         )
         self.lingering = lingering.LingerManager(
             grants, policy_evaluator, license_manager, quota_claimer, offers, clock
@@ -89,7 +92,7 @@ class SeatModes:
             grants, self.lingering, self.sharing, code_selector, quota_claimer
         )
         self.idle_timeouts = idle_timeout.IdleTimeoutEnforcer(
-            grants, revoker, policy_evaluator, license_manager, self.sharing, clock
+            grants, self.ends, policy_evaluator, license_manager, self.sharing, clock
         )
         self._terms = license_manager.terms
         self._policy = policy_evaluator.current
@@ -124,6 +127,7 @@ class SeatModes:
         return not (
             self.find_profile(checkout.feature).has_modes
             or checkout.id in self.sharing.sharers
+            or checkout.id in self.ends.by_id
             or (product is not None and self.find_profile(product.feature).has_modes)
         )
 
@@ -159,6 +163,7 @@ class SeatModes:
         self.lingering.tick(drains=drains)
         self.sharing.tick()
         self.idle_timeouts.tick()
+        self.ends.tick()
         if self._policy_evaluator.loading is None:
             self._scan_for_reusable_seats()
 

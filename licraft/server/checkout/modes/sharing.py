@@ -56,6 +56,7 @@ from licraft.server.seats.checkout_ownership import (
 )
 from licraft.server.seats.grants import GrantManager
 from licraft.server.seats.ledger_entries import StoredCheckout
+from licraft.server.seats.pending_ends import PendingEnds
 from licraft.server.seats.reusable_seat_offers import UNADVERTISED, OfferDirectory, SeatOffer
 from licraft.server.seats.sharer_rosters import (
     ROSTER_MIN_VERSION,
@@ -110,7 +111,9 @@ class SharedSeatManager:
         code_selector: CodeSelector,
         offers: OfferDirectory,
         time_limits: TimeLimitTracker,
+        ends: PendingEnds,
     ) -> None:
+        self._ends = ends
         self._context = context
         self._grants = grants
         self.rosters = rosters
@@ -282,10 +285,15 @@ class SharedSeatManager:
         known = find_client_checkout(self._grants.ledger, id, client)
         sharer = self.rosters.by_request.get((id, client.id))
         if sharer is not None and sharer.fields.requested == (feature, count):
+            seat = self._grants.ledger.get(sharer.seat_id)
+            if seat is not None and self._ends.find_reason(seat, sharer.token):
+                return None
             seat = self.rosters.renew(sharer)
             return seat and with_token(seat, sharer.token)
         if known is None or not is_same_request(known, feature, count, client):
             return None
+        if self._ends.find_reason(known, known.token):
+            return None  # Its confirmation may be on its way.
         if known.id not in self.sharers:
             return known
         listed = decode_trusted_token(known.token)

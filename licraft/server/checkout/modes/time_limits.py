@@ -143,9 +143,12 @@ class TimeLimitTracker:
         return min(ttl_s / 3, max(time_s / 4, ttl_s / 20))
 
     def check_at_heartbeat(
-        self, checkout: LedgerCheckout, entry: HeartbeatEntry
+        self, checkout: LedgerCheckout, entry: HeartbeatEntry, *, warns: bool
     ) -> TimeLeft | None:
-        """Return the client's remaining time and any due warning, or None if it has no limit."""
+        """Return the client's remaining time, or None if it has no limit.
+
+        With `warns`, add any warning that is due, which then counts as sent.
+        """
         if not self.has_rule_for(checkout.feature, checkout.product) or is_step_checkout(
             checkout.id
         ):
@@ -167,9 +170,9 @@ class TimeLimitTracker:
             if is_short or not _was_limit_announced(term, fields.term):
                 ends_s = max(ends_s, now + term.warn_s)
             warned = self._warned[key] = _WarningState(ends_s)
-        warned.times += 1
+        warned.times += warns
         left_s = warned.ends_s - now
-        if warned.times > _WARNING_REPEATS or left_s <= 0:
+        if not warns or warned.times > _WARNING_REPEATS or left_s <= 0:
             return TimeLeft(left_s)
         note = (
             f"a checkout may last {format_duration(term.time_s)}, and this one ends in"
