@@ -104,6 +104,9 @@ class Plan:
     offline use, and `jobs` book seats. Each user may have `limit` seats of a feature (0:
     unlimited).
 
+    Ends: the policy ends checkouts after `max_time_s`, and idle ones after `idle_s` (0: never).
+    The fraction `lost_ends` of the responses that say so are lost.
+
     Tokens: `prices` are price codes that are paid with `features`. Each user may have the number in
     `token_limits` of a product or a counted feature.
 
@@ -161,8 +164,21 @@ class Plan:
     balanced: bool = False
     limit: int = 0
     shares: bool = False
+    max_time_s: int = 0
+    idle_s: int = 0
+    lost_ends: float = 0.0
     prices: tuple[Code, ...] = ()
     token_limits: dict[str, int] = field(default_factory=dict)
+
+    @property
+    def end_rules(self) -> dict[str, str]:
+        """The policy's rules that end checkouts, by the code of the loss."""
+        rules = {"time_limit": ("max_time", self.max_time_s), "idle": ("idle", self.idle_s)}
+        return {
+            code: f"- {verb}: '*'\n  for: everyone\n  time: {time_s}s\n"
+            for code, (verb, time_s) in rules.items()
+            if time_s
+        }
 
     @property
     def requested_features(self) -> list[str]:

@@ -93,6 +93,8 @@ async def simulate(chosen: Plan, trace: Trace | None = None) -> Counter[str]:
     ) as pool:
         holders = Holders()
         network = Network(pool, rng)
+        network.lost_ends = chosen.lost_ends
+        network.ends_random.seed(f"ends {chosen.seed}")
         run = FaultInjector(chosen, pool, rng, network, trace)
         checker = Checker(
             pool,
@@ -114,8 +116,9 @@ async def simulate(chosen: Plan, trace: Trace | None = None) -> Counter[str]:
         await pool.install(
             chosen.features, expires=TODAY if chosen.expires else None, prices=prices
         )
-        if chosen.limit or chosen.token_limits:
+        if chosen.limit or chosen.token_limits or chosen.end_rules:
             text = LIMIT.format(chosen.limit) if chosen.limit else write_policy(chosen.token_limits)
+            text += "".join(chosen.end_rules.values())
             await pool.server(pool.leader).admin.change_handlers.install_policy(PolicyRequest(text))
         if (
             chosen.shares or chosen.token_limits
@@ -151,6 +154,7 @@ async def simulate(chosen: Plan, trace: Trace | None = None) -> Counter[str]:
             orders.cancel()
             await asyncio.wait([trouble, orders])
             run.heal()
+            network.lost_ends = 0.0
             trouble = loop.create_task(run.undrain())
             orders = loop.create_task(office.lift())
             await watched(run.membership.finished(4 * chosen.ttl_s + 60.0), checker)
@@ -170,6 +174,7 @@ async def simulate(chosen: Plan, trace: Trace | None = None) -> Counter[str]:
             run.membership.close()
             tallies.update(run.done)
             tallies.update(office.done)
+            tallies["lost ends"] = network.ends_lost
             tallies["log index"] = pool.log.index
             tallies["virtual seconds"] = int(pool.now())
             if chosen.raft:
@@ -261,6 +266,7 @@ def _habits(
         burst_s=chosen.burst_s,
         begin_s=chosen.begin_s,
         prices=chosen.prices,
+        ends=frozenset(chosen.end_rules),
     )
 
 

@@ -242,6 +242,28 @@ def ruled(rng: random.Random) -> Changes:
     }
 
 
+def ending(rng: random.Random) -> Changes:
+    """Time limits and idle timeouts end checkouts in a full pool, and the responses get lost."""
+    return {
+        **FULL,
+        **QUICK,
+        "servers": rng.choice((1, 3, 3, 3, 5)),
+        "clients": 14,
+        "features": {"cad": 7},
+        "stays": (1.0, 5.0),
+        "max_time_s": rng.choice((8, 20)),
+        "idle_s": rng.choice((0, 3, 3)),
+        "lost_ends": 0.5,
+        "limit": rng.choice((0, 0, 3)),
+        "forwards": rng.random() < 0.5,
+        "faults": rng.choice(((*FAULTS, *MACHINES, *HALF_ALIVE), MOVING["faults"])),
+        "revives": False,
+        "calm_s": rng.choice((5.0, 15.0)),
+        "tick_s": 0.25,
+        "duration_s": SHORT_S / 2,
+    }
+
+
 def tokens(rng: random.Random) -> Changes:
     """Products are paid with units, by all kinds of clients, and prices and licenses change."""
     return {
@@ -306,7 +328,7 @@ def usual(rng: random.Random) -> Changes:
 _MADE = (usual, office, night, bursts, trickle, full, unruly, moving, emptying, limping)
 _MADE_TOO = (stormy, governed, replacing, upgrading, expiring, sleeping, batches, ruled, scripted)
 SCENARIOS: Mapping[str, Callable[[random.Random], Changes]] = {
-    made.__name__: made for made in (*_MADE, *_MADE_TOO, balanced, limited, tokens)
+    made.__name__: made for made in (*_MADE, *_MADE_TOO, balanced, limited, ending, tokens)
 }
 _OFTEN = ("usual", "usual", "night", "night", "night", "office", "trickle", "full", "limping")
 _SELDOM = ("bursts", "unruly", "moving", "emptying", "stormy")

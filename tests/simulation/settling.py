@@ -65,12 +65,16 @@ class Settling:
         for hold in judged.values():
             tenure = hold.tenure.as_of(hold.clock.now())
             strayed = tenure.reason == EXPIRED and not hold.asked_home
-            if hold.wanted and not hold.relied_on and not strayed:
+            if hold.wanted and not hold.relied_on and not strayed and not self._has_ended(hold):
                 raise SafetyBroken(
                     f"{hold.count} seats of {hold.feature} by {hold.server} were lost though all "
                     f"faults were mended: {hold.id}, {tenure.reason}"
                 )
         return len(judged)
+
+    def _has_ended(self, hold: HeldSeats) -> bool:
+        """Whether the policy has ended a checkout."""
+        return hold.tenure.reason in self.plan.end_rules
 
     def _on_probation(self) -> bool:
         """Whether a server that has flapped is not up yet."""

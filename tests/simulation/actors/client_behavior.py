@@ -33,7 +33,7 @@ class ClientBehavior:
 
     It holds up to `seats` checkouts at once. A `patient` client does not retry early after a failed
     heartbeat. A client that `renames` uses a different request id for each server. `Plan` explains
-    the other fields.
+    the other fields. `ends` are the codes with which the policy may end its checkouts.
     """
 
     clock: ManualClock
@@ -62,6 +62,7 @@ class ClientBehavior:
     burst_s: float = 0.0
     begin_s: float = 0.0
     prices: tuple[Code, ...] = ()
+    ends: frozenset[str] = frozenset()
     _begun: bool = False
 
     def identify(self, name: str) -> ClientInfo:

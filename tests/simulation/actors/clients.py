@@ -307,6 +307,8 @@ class Client(SeatUser):
             sent_s = self._now()
             tokens = [hold.token for hold in asking]
             request = HeartbeatRequest(tokens, client=self.name, confirm=confirm)
+            if "idle" in habits.ends:
+                request.idle = [self._random.choice((0.0, 0.0, 0.0, 600.0)) for _ in tokens]
             try:
                 answer = await self._network.call(server, "heartbeat", request, habits.timeout_s)
             except NoAnswer:
@@ -325,8 +327,12 @@ class Client(SeatUser):
                 elif self._handle_result(hold, result, server, sent_s):
                     late.append(hold)
                 after_s = max(after_s, result.retry_after or 0.0)
+            habits.tallies["renewed too late"] += len(late)
+            # Like those of release 1.2, some clients do not confirm that a checkout has ended.
+            ended = [hold for hold in asking if hold.tenure.reason in habits.ends]
+            if ended and self._random.random() < 0.5:
+                late += ended
             if late:
-                habits.tallies["renewed too late"] += len(late)
                 await self._check_in(server, late)
             asking = [hold for hold in asking if hold.id in confirm]
             if not asking:
@@ -361,6 +367,8 @@ class Client(SeatUser):
     ) -> bool:
         """Apply a heartbeat result. Return whether it was a renewal that arrived too late."""
         self.habits.tallies[result.status] += 1
+        if result.code in self.habits.ends:
+            self.habits.tallies[f"lost: {result.code}"] += 1
         self.habits.tallies["forwarded"] += result.status == "renewed" and bool(result.server)
         now = self._now()
         if result.status != "renewed":

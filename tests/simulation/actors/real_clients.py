@@ -203,6 +203,8 @@ class Application(SeatUser):
                 await asyncio.sleep(min(LOOK_S, max(0.01, leave_s - habits.clock.now())))
                 if habits.sleeps and rng.random() < habits.sleeps:
                     await self._sleep(client)
+                for seat in self._seats if "idle" in habits.ends else ():
+                    seat.seat.idle() if rng.random() < 0.5 else seat.seat.used()
                 self._drop_lost_seats()
         finally:
             for seat in self._seats:
@@ -268,7 +270,7 @@ class Application(SeatUser):
             if seat.seat.lost:
                 self.habits.tallies["lost"] += 1
                 self.habits.tell(self.name, f"has lost {seat.id}: {seat.seat.lost_reason}")
-                if self.habits.liveness:
+                if self.habits.liveness and seat.seat.lost_reason not in self.habits.ends:
                     ago_s = (seat.clock.now() - seat.tenure.sent_at) / seat.clock.rate
                     self.habits.liveness.lost(self.name, seat.id, seat.seat.lost_reason, ago_s)
         self._seats = [seat for seat in self._seats if not seat.seat.lost]

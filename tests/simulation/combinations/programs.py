@@ -36,7 +36,7 @@ class Program(SimulatedTransport):
         self.status = "waiting"
         self.seats = {}
         """The `Holding` of each `AsyncSeat` that is still valid."""
-        self.is_idle = self._has_reported_idle = False
+        self.is_idle = False
         self.stays_until_s = 0.0
         self._added_fields = {"booking": asked.job, "instead_of": old_token}
         self._grants = {}
@@ -122,8 +122,6 @@ class Program(SimulatedTransport):
             workload.note_grant(self.seats[seat])
 
     def _relies_on(self, seat, id):
-        if self._has_reported_idle and self.workload.has_idle_rule(self.asked.client):
-            return False  # The pool frees an idle seat before the heartbeat's response arrives.
         return self.status == "running" and seat.valid and seat.id == id
 
     def _judge_losses(self):
@@ -148,7 +146,6 @@ class Program(SimulatedTransport):
             self._last_checkout = path, body
         elif path == "/v1/heartbeats" and self.is_idle:
             body["idle"] = [86_400.0] * len(body["tokens"])
-            self._has_reported_idle = True
         content = content and json.dumps(body).encode()
         response = await super().request(method, url, path, content, **more)
         if isinstance(response, ReceivedResponse):

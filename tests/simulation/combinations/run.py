@@ -96,6 +96,8 @@ async def _simulate(chosen, trace):
     ) as pool:
         rng = random.Random(f"run {chosen.seed}")
         faults = FaultInjector(chosen, pool, rng, Network(pool, rng), trace)
+        faults.network.lost_ends = 0.5
+        faults.network.ends_random.seed(f"ends {chosen.seed}")
         workload = Workload(faults, Counter())
         invariants = Checker(pool, Holders(), trace, is_relied_on=workload.checker.is_relied_on)
 

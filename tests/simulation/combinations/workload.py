@@ -55,6 +55,7 @@ class Workload:
         self._pool_key = self.pool.server(self.pool.leader).state.pool_key
         self._licenses, self._policies = {}, []
         self._newest_index = 0
+        self._released_ids = set()
 
     def start(self, operation):
         task = asyncio.create_task(self.perform(operation))
@@ -90,10 +91,6 @@ class Workload:
         self.tally[f"denied: {code}"] += 1
         self.trace.tell(request.id, f"is denied: {detail}")
 
-    def has_idle_rule(self, client):
-        rules = (rule for policy in self._policies for rule in policy)
-        return any(rule.kind == "idle" and rule.matches(client) for rule in rules)
-
     def has_lost_a_ledger(self):
         causes = ("reboot", "record old backup", "record removed")
         return any(self.faults.done[cause] for cause in causes)
@@ -102,7 +99,7 @@ class Workload:
         """Return whether a healthy pool may end a checkout this way (docs/start/limits.rst)."""
         feature, who = holding.counted, holding.request.client
         if (
-            holding.id in self.checker.freed_ids
+            holding.id in self.checker.freed_ids | self._released_ids
             or (feature, who.user) in self.checker.removed_users
         ):
             return True
@@ -229,10 +226,11 @@ class Workload:
                 await session.repeat_checkout(self.pool.names[operation.at % len(self.pool.names)])
             case v.Revoke() | v.Release() if session.seats:
                 id = next(iter(session.seats.values())).id
-                self.checker.freed_ids.add(id)
                 if isinstance(operation, v.Revoke):
+                    self.checker.freed_ids.add(id)
                     await call("admin.change_handlers.revoke_checkout", id)
                 else:
+                    self._released_ids.add(id)  # It counts until its holder knows.
                     await call("admin.self_release.release", ReleaseRequest(id, asked.client.user))
             case v.MoveToFront():
                 await call("admin.queue.move_to_front", f"client-{asked.id}")

@@ -17,6 +17,7 @@ from licraft.api.access import AccessControl
 from licraft.api.endpoint import Endpoint
 from licraft.api.http.response import Response
 from licraft.api.routes import ROUTES
+from licraft.schema.checkouts import HeartbeatAnswer
 from licraft.server.license_server import LicenseServer
 from licraft.testing.pool import InProcessPool
 
@@ -69,6 +70,11 @@ class Network:
         self.offline: set[str] = set()
         # If nonzero, each grant is delayed this long, and its client then goes offline.
         self.last_word_s = 0.0
+        # The fraction of the responses that end a checkout which are lost. A real client then
+        # stays offline for up to `ttl`. These choices have their own source, so seeds keep theirs.
+        self.lost_ends = 0.0
+        self.ends_random = random.Random(0)
+        self.ends_lost = 0
         self.in_flight: dict[asyncio.Task[None], object] = {}
         self._random = rng
         self._checkouts: dict[str, ServerCall] = {}
@@ -91,7 +97,16 @@ class Network:
         if rng.random() < trouble.repeated:
             self._send(server, ask, rng.uniform(0.0, trouble.late_s), None)
         result = await _within(answer, timeout_s)
-        return result[1] if isinstance(result, tuple) else result
+        body = result[1] if isinstance(result, tuple) else result
+        results = body.results if isinstance(body, HeartbeatAnswer) else ()
+        if any(each.status == "lost" for each in results) and self._loses_end():
+            raise NoAnswer
+        return body
+
+    def _loses_end(self) -> bool:
+        is_lost = self.ends_random.random() < self.lost_ends
+        self.ends_lost += is_lost
+        return is_lost
 
     def has_pending_requests(self) -> bool:
         """Whether a request is under way, or at a server that still runs."""
@@ -136,6 +151,11 @@ class Network:
             raise Reset
         reply: Response = await _within(answer, timeout_s)
         if client in self.offline:
+            raise NoAnswer
+        if b'"status":"lost"' in reply.body and self._loses_end():
+            self.offline.add(client)
+            offline_s = self.ends_random.uniform(0.0, self.pool.ttl_s)
+            asyncio.get_running_loop().call_later(offline_s, self.offline.discard, client)
             raise NoAnswer
         if self.last_word_s and reply.status == GRANTED:
             await asyncio.sleep(self.last_word_s)
