@@ -2,7 +2,8 @@
 
 The clock that showed the expiry may itself have been wrong, so its reading is not kept. What is
 kept is a time that has certainly come: the last check before the expiry, plus the uptime since. A
-corrected clock is never behind that. Each time is stored like a trial that started in 1970.
+corrected clock is never behind that. Within one boot, a clock that is faster than the uptime is not
+believed either. Each time is stored like a trial that started in 1970.
 """
 
 from __future__ import annotations
@@ -12,7 +13,13 @@ import sys
 from collections.abc import Sequence
 
 from licraft.offline import trial_clock
-from licraft.offline.trial_clock import DAY_S, FAR_AHEAD_S, ClockReading, TrialRecord
+from licraft.offline.trial_clock import (
+    CLOCK_IS_SET_S,
+    DAY_S,
+    FAR_AHEAD_S,
+    ClockReading,
+    TrialRecord,
+)
 
 _LAST_VALID = ".valid"
 _EARLIEST = ".expired"
@@ -37,9 +44,21 @@ def record_check(paths: Sequence[str], ends_s: int, now: ClockReading) -> None:
             reached_s = ends_s if 0 <= past_end_s < FAR_AHEAD_S else 0
         earliest_s = max(earliest_s or 0, reached_s)
     else:
-        _write_time(paths, _LAST_VALID, now.wall_s, now)
+        _write_time(paths, _LAST_VALID, _find_proven_time(paths, now), now)
     if earliest_s is not None:
         _write_time(paths, _EARLIEST, earliest_s, now)
+
+
+def _find_proven_time(paths: Sequence[str], now: ClockReading) -> int:
+    """Return the time without the clock's forward jumps in this boot, and record it if needed."""
+    proven = trial_clock.read_boot_record(paths, now)
+    if proven and proven.used_s <= now.wall_s:
+        return proven.used_s
+    if now.wall_s >= CLOCK_IS_SET_S:
+        trial_clock.write_boot_record(
+            paths, TrialRecord(0, now.wall_s, now.steady_s, now.boot), now
+        )
+    return now.wall_s
 
 
 def _read_earliest(paths: Sequence[str], ends_s: int, now: ClockReading) -> int | None:

@@ -21,29 +21,36 @@ from msgspec.structs import replace
 
 from licraft.offline.license_files import read_regular_file
 from licraft.offline.storage_directory import state_directory
-from licraft.util.portable.uptime import boottime, read_boot_id
+from licraft.util.portable.uptime import boottime, read_boot_id, read_boot_session
 
 DAY_S = 86_400
 UNKNOWN_BOOT = "-"
 FAR_AHEAD_S = 180 * DAY_S
 """A clock that jumps this far past the end of a trial or license may be wrong."""
-_CLOCK_IS_SET_S = 1_735_689_600
+CLOCK_IS_SET_S = 1_735_689_600
 """2025-01-01. No trial is older, so a clock that shows an earlier time has not been set yet."""
 _FALLBACK = ".fallback"
 """The suffix of the record that applies if the clock turns out to have been ahead."""
 _LAST_BOOT = ".boot"
-"""The suffix of the record that names the last boot in which the clock was not set back."""
+"""The suffix of the record that follows only the uptime, from a boot's first check onward.
+
+A check with a clock that is set back does not count.
+"""
 _MAX_RECORD_BYTES = 128
 _RECORD = re.compile(rb"1 (\d{1,15}) (\d{1,15}) (\d{1,15}) ([!-~]{1,64})\n")
 _MODE = 0o644
 
 
 class ClockReading(Struct, frozen=True):
-    """The wall clock and the monotonic clock in whole seconds, and the boot ID."""
+    """The wall clock and the monotonic clock in whole seconds, and the boot ID.
+
+    Without a boot ID, an equal `session` proves the same boot.
+    """
 
     wall_s: int
     steady_s: int
     boot: str
+    session: str = ""
 
 
 class TrialRecord(Struct, frozen=True):
@@ -82,7 +89,7 @@ def parse_record(content: bytes) -> TrialRecord | None:
 def merge_records(copies: Sequence[TrialRecord], now: ClockReading) -> TrialRecord:
     """Return the record for `now`: by the wall clock, but with at least the uptime that passed."""
     record = count_uptime(copies, now)
-    if now.wall_s < _CLOCK_IS_SET_S:
+    if now.wall_s < CLOCK_IS_SET_S:
         return record
     return replace(record, used_s=max(record.used_s, now.wall_s - record.start_s))
 
@@ -99,7 +106,9 @@ def count_uptime(copies: Sequence[TrialRecord], now: ClockReading) -> TrialRecor
 
 def read_clocks() -> ClockReading:
     """Read the system's clocks. Other programs share the record, so they cannot be replaced."""
-    return ClockReading(max(0, int(time.time())), int(boottime()), read_boot_id() or UNKNOWN_BOOT)
+    boot = read_boot_id()
+    session = "" if boot else read_boot_session()
+    return ClockReading(max(0, int(time.time())), int(boottime()), boot or UNKNOWN_BOOT, session)
 
 
 def read_clock_shift_s() -> int:
@@ -156,12 +165,30 @@ def advance_trial(
     trial = _read_trial(paths, now, length_s)
     if trial.fallback:
         write_copies(paths, _FALLBACK, trial.fallback)
-    if not (trial.current.is_clock_set_back(now) or _has_run_in_this_boot(paths, now)):
-        write_copies(paths, _LAST_BOOT, trial.current)
-    return trial.current if write_copies(paths, "", trial.saved) or not trial.is_new else None
+    current = trial.current
+    proven = read_boot_record(paths, now)
+    is_kept = proven and proven.start_s == current.start_s and proven.used_s <= current.used_s
+    if not (is_kept or current.is_clock_set_back(now)):
+        proven = current
+    if proven:
+        write_boot_record(paths, proven, now)
+    return current if write_copies(paths, "", trial.saved) or not trial.is_new else None
 
 
 def _read_trial(paths: Sequence[str], now: ClockReading, length_s: float) -> _Trial:
+    """Read a trial's records, without the time that a wrong clock has added in this boot."""
+    trial = _read_across_boots(paths, now, length_s)
+    proven = read_boot_record(paths, now)
+    if proven is None or proven.is_clock_set_back(now):
+        return trial
+    proven = merge_records([proven], now)
+    if proven.used_s >= trial.current.used_s or read_clock_shift_s() < 0:
+        return trial
+    fallback = trial.fallback and min(trial.fallback, proven, key=lambda each: each.used_s)
+    return _Trial(replace(trial.saved, used_s=proven.used_s), fallback, proven)
+
+
+def _read_across_boots(paths: Sequence[str], now: ClockReading, length_s: float) -> _Trial:
     copies = [_correct_start(copy, now) for copy in read_copies(paths, "")]
     counted = count_uptime(copies, now)
     record = merge_records(copies, now)
@@ -175,7 +202,7 @@ def _read_trial(paths: Sequence[str], now: ClockReading, length_s: float) -> _Tr
         # The clock was ahead at the first start. Within one boot, the uptime has counted all the
         # time since the last use, so a clock that was set back instead gains nothing.
         if (fallback is None and record.used_s < DAY_S) or (
-            is_long_before and _has_run_in_this_boot(paths, now)
+            is_long_before and read_boot_record(paths, now)
         ):
             fallback = replace(record, start_s=now.wall_s - record.used_s)
         if fallback and not fallback.is_clock_set_back(now):
@@ -187,20 +214,28 @@ def _read_trial(paths: Sequence[str], now: ClockReading, length_s: float) -> _Tr
 def _may_be_corrected(record: TrialRecord, now: ClockReading, length_s: float) -> bool:
     """Return whether a clock that went back may be right now. An ended trial stays ended."""
     has_ended = length_s <= record.used_s < length_s + FAR_AHEAD_S
-    return not has_ended and now.wall_s >= _CLOCK_IS_SET_S and read_clock_shift_s() >= 0
+    return not has_ended and now.wall_s >= CLOCK_IS_SET_S and read_clock_shift_s() >= 0
 
 
-def _has_run_in_this_boot(paths: Sequence[str], now: ClockReading) -> bool:
-    return any(copy.boot == now.boot != UNKNOWN_BOOT for copy in read_copies(paths, _LAST_BOOT))
+def read_boot_record(paths: Sequence[str], now: ClockReading) -> TrialRecord | None:
+    """Return what `write_boot_record` has saved in this boot, plus the uptime since, or None."""
+    boot = now.session or now.boot
+    copies = [copy for copy in read_copies(paths, _LAST_BOOT) if copy.boot == boot != UNKNOWN_BOOT]
+    return count_uptime([replace(copy, boot=now.boot) for copy in copies], now) if copies else None
+
+
+def write_boot_record(paths: Sequence[str], record: TrialRecord, now: ClockReading) -> None:
+    """Save a record that is valid only in this boot."""
+    write_copies(paths, _LAST_BOOT, replace(record, boot=now.session or now.boot))
 
 
 def _correct_start(copy: TrialRecord, now: ClockReading) -> TrialRecord:
     """Date the start of a trial that began before the clock was set."""
-    if not copy.start_s < _CLOCK_IS_SET_S <= now.wall_s:
+    if not copy.start_s < CLOCK_IS_SET_S <= now.wall_s:
         return copy
-    if copy.start_s + copy.used_s >= _CLOCK_IS_SET_S:  # An earlier release counted the jump as use.
+    if copy.start_s + copy.used_s >= CLOCK_IS_SET_S:  # An earlier release counted the jump as use.
         return replace(copy, start_s=copy.start_s + copy.used_s, used_s=0)
-    return replace(copy, start_s=max(_CLOCK_IS_SET_S, now.wall_s - copy.used_at(now)))
+    return replace(copy, start_s=max(CLOCK_IS_SET_S, now.wall_s - copy.used_at(now)))
 
 
 def read_copies(paths: Sequence[str], suffix: str) -> list[TrialRecord]:

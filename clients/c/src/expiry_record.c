@@ -14,6 +14,15 @@ static void record_time(const char *name, const char *suffix, double time_s) {
     write_copies(name, suffix, &record);
 }
 
+/* Return the time without the clock's forward jumps in this boot, and record it if needed. */
+static double find_proven_time(const char *name, double now_s) {
+    struct trial_record proven;
+    if (read_boot_record(name, &proven) && proven.used_s <= now_s) return proven.used_s;
+    proven.start_s = 0, proven.used_s = now_s;
+    if (now_s >= CLOCK_IS_SET_S) write_boot_record(name, proven);
+    return now_s;
+}
+
 /* Return whether a license that ends at `ends_s` looks valid only by a clock that was set back. */
 static int is_revived(const char *name, double ends_s, double now_s) {
     double earliest_s = read_recorded_time(name, ".expired");
@@ -35,7 +44,7 @@ static void record_check(const char *name, double ends_s, double now_s) {
         if (earliest_s > 0 && now_s < ends_s - FAR_AHEAD_S &&
             read_recorded_time(name, ".valid") < 0)
             earliest_s = 0;
-        record_time(name, ".valid", now_s);
+        record_time(name, ".valid", find_proven_time(name, now_s));
     }
     if (earliest_s >= 0) record_time(name, ".expired", earliest_s);
 }

@@ -153,19 +153,35 @@ static int may_be_corrected(const struct trial_record *record, double now_s, dou
     return !has_ended && now_s >= CLOCK_IS_SET_S && read_clock_shift_s() >= 0;
 }
 
-/* Return whether the trial was used in the boot of `now`, with a clock that was not set back. */
-static int has_run_in_this_boot(const char *name, const struct trial_record *now) {
-    struct trial_record copy;
-    for (int i = 0; i < 2 && strcmp(now->boot, "-"); i++)
-        if (read_copy(name, ".boot", i, ANY_OWNER, &copy) && !strcmp(copy.boot, now->boot))
-            return 1;
-    return 0;
+/* Replace an unknown boot ID with the session, if there is one. An equal one proves the boot. */
+static struct trial_record with_session(struct trial_record record) {
+    char session[BOOT_ID_SIZE] = "";
+    if (!strcmp(record.boot, "-")) read_boot_session(session);
+    if (*session) strcpy(record.boot, session);
+    return record;
 }
 
-/* Read a trial's records without writing anything, and return the one that applies. */
-static struct trial_record peek_trial(const char *name, double now_s, double length_s,
-                                      struct trial *trial) {
-    struct trial_record counted, *record = &trial->saved, *fallback = &trial->fallback;
+/* Read what `write_boot_record` has saved in this boot, plus the uptime since. Returns 0 if there
+   is nothing. */
+static int read_boot_record(const char *name, struct trial_record *record) {
+    int found = 0;
+    begin_record(record, FOREVER_S);
+    struct trial_record copy, now = with_session(*record);
+    for (int i = 0; i < 2 && strcmp(now.boot, "-"); i++)
+        if (read_copy(name, ".boot", i, ANY_OWNER, &copy) && !strcmp(copy.boot, now.boot))
+            merge_trial_record(&now, &copy, 0), found = 1;
+    record->start_s = now.start_s, record->used_s = now.used_s;
+    return found;
+}
+
+static void write_boot_record(const char *name, struct trial_record record) {
+    record = with_session(record);
+    write_copies(name, ".boot", &record);
+}
+
+static struct trial_record read_across_boots(const char *name, double now_s, double length_s,
+                                             struct trial *trial) {
+    struct trial_record counted, proven, *record = &trial->saved, *fallback = &trial->fallback;
     trial->is_new = !read_copies(name, "", now_s, ANY_OWNER, &counted);
     trial->has_fallback = read_copies(name, ".fallback", 0, ANY_OWNER, fallback);
     *record = counted;
@@ -178,7 +194,7 @@ static struct trial_record peek_trial(const char *name, double now_s, double len
         if (trial->has_fallback) start_s = min_of(start_s, fallback->start_s);
         int is_long_before = now_s < start_s - length_s && record->used_s < length_s;
         if ((!trial->has_fallback && record->used_s < DAY_S) ||
-            (is_long_before && has_run_in_this_boot(name, record))) {
+            (is_long_before && read_boot_record(name, &proven))) {
             /* The clock was ahead at the first start. */
             *fallback = *record, trial->has_fallback = 1;
             fallback->start_s = now_s - record->used_s;
@@ -192,13 +208,29 @@ static struct trial_record peek_trial(const char *name, double now_s, double len
     return *record;
 }
 
+/* Read a trial's records without writing anything, and return the one that applies. It omits the
+   time that a wrong clock has added in this boot. */
+static struct trial_record peek_trial(const char *name, double now_s, double length_s,
+                                      struct trial *trial) {
+    struct trial_record proven, record = read_across_boots(name, now_s, length_s, trial);
+    if (!read_boot_record(name, &proven) || is_clock_set_back(&proven, now_s)) return record;
+    follow_wall_clock(&proven, now_s);
+    if (proven.used_s >= record.used_s || read_clock_shift_s() < 0) return record;
+    if (proven.used_s < trial->fallback.used_s) trial->fallback = proven;
+    trial->saved.used_s = proven.used_s;
+    return proven;
+}
+
 /* Start a trial or update its record. Returns 0 if a new record cannot be saved anywhere. */
 static int advance_trial(const char *name, double now_s, double length_s,
                          struct trial_record *record) {
     struct trial trial;
     *record = peek_trial(name, now_s, length_s, &trial);
     if (trial.has_fallback) write_copies(name, ".fallback", &trial.fallback);
-    if (!is_clock_set_back(record, now_s) && !has_run_in_this_boot(name, record))
-        write_copies(name, ".boot", record);
+    struct trial_record proven;
+    int has_proof = read_boot_record(name, &proven);
+    int is_kept = has_proof && proven.start_s == record->start_s && proven.used_s <= record->used_s;
+    if (!is_kept && !is_clock_set_back(record, now_s)) write_boot_record(name, *record);
+    else if (has_proof) write_boot_record(name, proven);
     return write_copies(name, "", &trial.saved) || !trial.is_new;
 }

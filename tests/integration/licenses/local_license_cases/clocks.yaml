@@ -95,3 +95,65 @@ a license for a year survives a first start in the wrong year:
   - {reboot: true, clock: 360, expect: {id: a}}
   - {reboot: true, clock: 372, expect: {cause: expired}}
   - {clock: 7, expect: {cause: clock_set_back}}
+a wrong date within one boot does not end a trial:
+  - {files: *trial, expect: {days: 14}}
+  - {clock: 30, expect: {cause: trial_ended}}
+  - {wait: 2, expect: {cause: trial_ended}}
+  - {clock: 0, expect: {cause: trial_ended}}
+  - {clock: 2, expect: {days: 12}}
+  - {reboot: true, clock: 5, expect: {days: 9}}
+  - {wait: 9, expect: {cause: trial_ended}}
+several wrong dates within one boot cost a trial nothing:
+  - {files: *trial, expect: {days: 14}}
+  - {clock: 4, expect: {days: 10}}
+  - {clock: 8, expect: {days: 6}}
+  - {clock: 0, expect: {days: 14}}
+  - {clock: 8, expect: {days: 6}}
+  - {clock: 30, expect: {cause: trial_ended}}
+  - {clock: 900, expect: {cause: trial_ended}}
+  - {clock: 0, expect: {days: 14}}
+  - {wait: 13.25, expect: {model: trial}}
+  - {clock: 14.1, expect: {cause: trial_ended}}
+  - {clock: 13.25, expect: {model: trial}}
+a wrong date does not end a trial whose earlier dates were corrected:
+  - {clock: 365, files: *trial, expect: {days: 14}}
+  - {clock: 0, expect: {days: 14}}
+  - {clock: 30, expect: {cause: trial_ended}}
+  - {clock: 0, expect: {days: 14}}
+  - {reboot: true, clock: 6, expect: {days: 8}}
+  - {clock: 30, expect: {cause: trial_ended}}
+  - {clock: 6, expect: {days: 8}}
+a wrong date does not end a trial that booted with another one:
+  - {files: *trial, expect: {days: 14}}
+  - {reboot: true, clock: 9, expect: {days: 5}}
+  - {clock: 1, expect: {days: 13}}
+  - {clock: 30, expect: {cause: trial_ended}}
+  - {clock: 1, expect: {days: 13}}
+a wrong date does not revive a trial that ended while the machine ran:
+  - {files: *trial, expect: {days: 14}}
+  - {wait: 14.5, expect: {cause: trial_ended}}
+  - {clock: 13.75, expect: {cause: trial_ended}}
+  - {clock: 60, expect: {cause: trial_ended}}
+  - {clock: 1, expect: {cause: trial_ended}}
+  - {wait: -14, clock: 0.5, expect: {cause: trial_ended}}  # The uptime is forged too.
+  - {expect: {cause: trial_ended}}
+a wrong date does not revive a trial that ended while the machine was off:
+  - {files: *trial, expect: {days: 14}}
+  - {reboot: true, clock: 20, expect: {cause: trial_ended}}
+  - {clock: 60, expect: {cause: trial_ended}}
+  - {clock: 0, expect: {cause: trial_ended}}
+  - {reboot: true, clock: 0, expect: {cause: trial_ended}}
+  - {clock: 30, expect: {cause: trial_ended}}
+  - {clock: 0, expect: {cause: trial_ended}}
+several wrong dates within one boot do not end a license:
+  - {files: *month, expect: {id: a}}
+  - {clock: 20, expect: {id: a}}
+  - {clock: 40, expect: {cause: expired}}
+  - {clock: 0, expect: {id: a}}
+  - {wait: 33, expect: {cause: expired}}
+  - {clock: 20, expect: {cause: clock_set_back}}
+a license that was first checked before the clock was set stays expired:
+  - {clock: 1970-01-01, files: *month, expect: {id: a}}
+  - {clock: 28, expect: {id: a}}
+  - {wait: 5, expect: {cause: expired}}
+  - {clock: 28, expect: {cause: clock_set_back}}

@@ -247,6 +247,17 @@ def test_a_briefly_wrong_date_costs_a_trial_no_time_without_a_boot_id(tmp_path, 
     assert count_used_days(2) == 2
 
 
+@pytest.mark.parametrize(("session", "used_days"), [("first", 1), ("second", 30), ("", 30)])
+def test_without_a_boot_id_the_session_proves_a_wrong_date(tmp_path, session, used_days):
+    def count_used_days(wall_days, uptime_days, session):
+        now = ClockReading(START_S + wall_days * DAY_S, uptime_days * DAY_S, UNKNOWN_BOOT, session)
+        return advance_trial([str(tmp_path / "trial")], now, 14 * DAY_S).used_s / DAY_S
+
+    count_used_days(0, 0, session and "first")
+    count_used_days(30, 1, session)
+    assert count_used_days(1, 1, session) == used_days
+
+
 async def test_setting_the_clock_back_does_not_extend_a_trial(machine):
     machine.save(trial())
     await check_out()
