@@ -530,6 +530,12 @@ static double clock_s(void) {
     return (double)GetTickCount64() / 1000;
 }
 
+/* No clock stops in every kind of sleep, so any long pause between two calls counts as one. */
+static int has_slept(double passed_s, double *awake_s) {
+    (void)awake_s;
+    return passed_s > 30;
+}
+
 static void lock(void) {
     AcquireSRWLockExclusive(&mutex);
 }
@@ -1015,6 +1021,19 @@ static double clock_s(void) {
     }
 }
 
+/* Return whether the machine has slept since the call `passed_s` ago, which has set `awake_s`. */
+static int has_slept(double passed_s, double *awake_s) {
+    struct timespec now = {0, 0};
+    double before_s = *awake_s;
+#if defined __linux__
+    clock_gettime(CLOCK_MONOTONIC_RAW, &now);
+#else
+    clock_gettime(CLOCK_UPTIME_RAW, &now);
+#endif
+    *awake_s = (double)now.tv_sec + (double)now.tv_nsec / 1e9; /* this clock stops during sleep */
+    return passed_s - (*awake_s - before_s) > 1;
+}
+
 typedef pthread_t thread_id;
 typedef pthread_cond_t cond_var;
 
@@ -1347,7 +1366,7 @@ static int replace_public_file(const char *path, const char *temporary, const ch
 
 /* Write and fsync a file that only its owner can read. */
 static int write_file(const char *path, const char *bytes, size_t size) {
-    int file = open(path, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0600);
+    int file = open(path, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC | O_NONBLOCK, 0600);
     int good = file >= 0 && write(file, bytes, size) == (ssize_t)size && !fsync(file);
     return file >= 0 && !close(file) && good;
 }
@@ -1396,7 +1415,8 @@ static int file_identity(const char *path, uint64_t *place, uint64_t *came) {
 /* Lock a file until `unlock_file` or process exit. Returns 1 on success, 0 if the file is already
    locked, or -1 if locking is not possible in this directory. */
 static int lock_file(const char *path, enum lock_access mode, intptr_t *into) {
-    int file = open(path, O_WRONLY | O_CREAT | O_CLOEXEC, 0600); /* NFS locks no other file */
+    /* NFS locks only a writable file. A FIFO in its place must not block. */
+    int file = open(path, O_WRONLY | O_CREAT | O_CLOEXEC | O_NONBLOCK, 0600);
     if (file < 0 && mode == MAY_BE_READ_ONLY) file = open(path, O_RDONLY | O_CLOEXEC | O_NONBLOCK);
     if (file < 0) return -1;
     if (!flock(file, LOCK_EX | LOCK_NB)) return *into = file, 1;
@@ -1706,8 +1726,10 @@ struct client {
     int in_callback; /* `callback_thread` is running `on_lost` for `callback_seat` */
     thread_id callback_thread;
     licraft_seat *callback_seat;
-    double back_at;            /* when heartbeat processing should next run, unless suspended */
-    double away_until, away_s; /* end and duration of the last suspension */
+    double back_at;             /* when heartbeat processing should next run, unless suspended */
+    double away_until, away_s;  /* end and duration of the last suspension */
+    double checked_at, awake_s; /* the clock readings of the last check for a sleep */
+    double woke_at;             /* the end of the machine's last sleep */
     unsigned long long random_state;
     licraft_error failure; /* a settings error, which makes every request fail */
     /* The remaining members do not change after the client starts. */
@@ -1764,12 +1786,29 @@ static double timeout_seconds(int64_t wait_ms) {
     return wait_ms < 0 ? 1e9 : min_of((double)wait_ms / 1000, 1e9);
 }
 
+/* A machine may need a minute for its network after it wakes. That includes a try at its end. */
+#define RECONNECT_S 62.0
+
+static void detect_sleep(struct client *client) {
+    double now = clock_s();
+    if (has_slept(now - client->checked_at, &client->awake_s)) client->woke_at = now;
+    client->checked_at = now;
+}
+
+/* Return whether the machine has slept since `renewed_at`, and woke within a minute. The caller
+   holds the lock. */
+static int is_reconnecting(struct client *client, double renewed_at) {
+    detect_sleep(client);
+    return client->woke_at > renewed_at && clock_s() < client->woke_at + RECONNECT_S;
+}
+
 /* Record that the process is running and when it should next run, to detect suspensions. The caller
    holds the lock. */
 static void record_activity(struct client *client, double back_in_s) {
     double now = clock_s();
     if (now > client->back_at + 1) client->away_until = now, client->away_s = now - client->back_at;
     client->back_at = now + back_in_s;
+    detect_sleep(client);
 }
 
 /* Return whether the process was suspended (the machine slept, or the process was stopped) when a
@@ -5893,6 +5932,8 @@ static void unlock_and_release(struct client *client) {
 #define MAX_RECORDED 100
 #define INSTALLATION_ID_SIZE 33
 #define SAME_BOOT_S 10.0
+#define REPEAT_AFTER_S 15.0 /* how long a checkin that the pool has not confirmed is not repeated  \
+                             */
 
 /* Write the path of a record, or with "" of their directory, into PATH_SIZE bytes. Returns 0 if
    there is none. */
@@ -5942,6 +5983,39 @@ static int is_from_here(const char *record) {
 static int may_exchange(const char *record) {
     const char *until = json_member(record, "exchange_until");
     return !until || wall_s() < json_number(until, 0);
+}
+
+/* Return whether a server would accept the checkin of a record's seats. */
+static int is_intact(const char *seat) {
+    char token[TOKEN_SIZE];
+    for (int count = 0; seat; seat = json_next(seat)) {
+        json_string(json_member(seat, "token"), token, sizeof token);
+        if (!*token || ++count > MAX_RECORDED) return 0;
+        for (const char *at = token; *at; at++)
+            if (*at < ' ' || *at > '~') return 0;
+    }
+    return 1;
+}
+
+static int was_just_checked_in(const char *record) {
+    double age_s = wall_s() - json_number(json_member(record, "checked_in"), 0);
+    return age_s >= 0 && age_s < REPEAT_AFTER_S;
+}
+
+/* Note in a locked record that the pool has responded to the checkin of its seats. */
+static void mark_checked_in(intptr_t file, const struct text *content) {
+    struct text text = {0};
+    add_json(&text, "{'checked_in':#", (double)(long long)wall_s());
+    for (const char *key = json_first_key(json_validate(content->data)); key;
+         key = json_next_key(key)) {
+        if (json_equals(key, "checked_in")) continue;
+        add(&text, ","), add_value(&text, key), add(&text, ":");
+        add_value(&text, json_key_value(key));
+    }
+    add(&text, "}");
+    while (!text.failed && text.size < content->size) add(&text, " ");
+    if (!text.failed) write_locked_file(file, text.data, text.size);
+    free(text.data);
 }
 
 static int create_record(struct record *record) {
@@ -6186,7 +6260,8 @@ static const char *expiry_reason(const struct seat *seat) {
 static int check_held(struct seat *seat) {
     if (seat->state != HELD || clock_s() < seat->sent_at + seat->ttl) return seat->state == HELD;
     if (seat->claim && !seat->claim->plain &&
-        (!seat->home || seat->client->grace_s > 0 || was_suspended(seat))) {
+        (!seat->home || seat->client->grace_s > 0 || was_suspended(seat) ||
+         is_reconnecting(seat->client, seat->sent_at))) {
         seat->state = LAPSED;
         seat->lapse = expiry_reason(seat);
         unlock_seat(seat);
@@ -6944,6 +7019,8 @@ struct acquire_request {
     const char *instead_of;  /* the token of the expired seat being replaced, or NULL */
     const char *repeated_id; /* the ID of an earlier request to send instead of `id`, or NULL */
     double wait_s, began;
+    /* If nonzero, when the expired seat was last renewed. See `awaits_network`. */
+    double renewed_at;
     double ttl; /* of the granted seats, or 0; a stalled server may keep its own grant that long */
     char id[NONCE_SIZE], nonce[PROOF_NONCE_SIZE];
     int legacy;        /* a 0.1 server rejected the newer request fields, so omit them */
@@ -7449,6 +7526,14 @@ static void poll_queue_position(struct session *session, struct server *server) 
                   0);
 }
 
+/* Return whether a request must retry unreachable servers even if its wait is over. */
+static int awaits_network(struct client *client, const struct acquire_request *acquire) {
+    lock();
+    int awaits = acquire->renewed_at > 0 && is_reconnecting(client, acquire->renewed_at);
+    unlock();
+    return awaits;
+}
+
 /* Acquire seats from the pool, with retries. Returns a result code and sets `acquire->why`. */
 static int acquire_seats(struct session *session, struct acquire_request *acquire) {
     struct client *client = session->client;
@@ -7461,9 +7546,11 @@ static int acquire_seats(struct session *session, struct acquire_request *acquir
         return set_error(&acquire->why, LICRAFT_FAILED,
                          "cannot get random numbers from the operating system");
     for (int round = 0; outcome == TRY_NEXT; round++) {
+        int is_wait_over = clock_s() >= acquire->began + acquire->wait_s;
+        int each = round < 2 || (is_wait_over && awaits_network(client, acquire));
         /* A checkin that has timed out counts as the first round, which has a short timeout. */
         if (session->has_met_silence) session->has_met_silence = 0, acquire->silent = 1;
-        else outcome = try_servers(session, acquire, timeout_s, round < 2);
+        else outcome = try_servers(session, acquire, timeout_s, each);
         /* Increase the timeout, because distant or busy servers need longer. */
         double left_s = acquire->began + acquire->wait_s - clock_s();
         timeout_s = clamp(4 * HANG_S, min_of(2 * timeout_s, left_s / 2), QUEUE_CHECK_S);
@@ -7471,7 +7558,8 @@ static int acquire_seats(struct session *session, struct acquire_request *acquir
         for (int i = 0; i < MAX_SERVERS; i++)
             if (acquire->unanswered_at[i] > 0) acquire->may_move_on = 0;
         if (acquire->may_move_on && !acquire->referral.code) break;
-        if (is_canceled(session) || acquire->unproved || pause > left_s) break;
+        if (is_canceled(session) || acquire->unproved) break;
+        if (pause > left_s && !awaits_network(client, acquire)) break;
         /* After an outage, all clients return at once, and a watch needs a second connection. */
         if (round < 2 && !acquire->referral.code) acquire->watch_s = OUTAGE_WATCH_S;
         if (acquire->may_wait_at_site) acquire->referral.code = LICRAFT_OK;
@@ -7558,9 +7646,10 @@ static int exchange_seat(struct session *session, struct acquire_request *acquir
     return code;
 }
 
-/* Check in a record's seats other than `except`. Returns whether the pool has accepted that. */
+/* Check in a record's seats other than `except`. Returns whether the pool has accepted that, and
+   clears `are_confirmed` if it does not know one of them. */
 static int check_in_recorded(struct session *session, struct server *server, const char *record,
-                             const char *except) {
+                             const char *except, int *are_confirmed) {
     const char *seat = json_first(json_member(record, "seats"));
     char token[TOKEN_SIZE];
     /* The repeat of an unconfirmed checkin takes no longer than a checkout's first round. */
@@ -7572,7 +7661,13 @@ static int check_in_recorded(struct session *session, struct server *server, con
         struct server *home = find_recorded_server(session->route, json_member(seat, "url"));
         char *body = build_checkin_body(token);
         double began = clock_s();
-        good = body && !check_in(session, home ? home : server, body, 2 * HANG_S, extra_s);
+        int is_confirmed = 0;
+        good = body && !send_checkin(session, home ? home : server, body, 2 * HANG_S, extra_s,
+                                     &is_confirmed);
+        lock();
+        if (body) finish_checkin(session->client, session->route, body, is_confirmed);
+        unlock();
+        *are_confirmed &= is_confirmed;
         session->has_met_silence = !good && clock_s() >= began + 2 * HANG_S;
         free(body);
     }
@@ -7581,7 +7676,7 @@ static int check_in_recorded(struct session *session, struct server *server, con
 
 /* Go through the records in `names` that no process has locked. Given a request, exchange the first
    seat that covers it, as `exchange_seat` does. Given NULL, check in all seats. `may_remove` allows
-   deleting the records that were dealt with. */
+   deleting the records whose checkin the pool has answered without confirming it. */
 static int recover_seats(struct session *session, const struct text *names,
                          struct acquire_request *acquire, int may_remove) {
     int code = NOT_EXCHANGED, is_done = 0;
@@ -7597,10 +7692,14 @@ static int recover_seats(struct session *session, const struct text *names,
             acquire && may_exchange(record) ? find_replaceable(acquire, seats) : NULL;
         struct server *server =
             seat || !acquire ? find_common_server(session->route, record) : NULL;
-        if (server && lock_file(path, MUST_BE_WRITABLE, &file) > 0) {
+        if (server && is_intact(seats) && lock_file(path, MUST_BE_WRITABLE, &file) > 0) {
             if (seat) code = exchange_seat(session, acquire, seat);
-            int has_ended = !(seat && code) && check_in_recorded(session, server, record, seat);
-            if (has_ended && may_remove) remove_file(path);
+            int is_skipped = !seat && was_just_checked_in(record), is_confirmed = !is_skipped;
+            int has_ended =
+                is_skipped || (!(seat && code) &&
+                               check_in_recorded(session, server, record, seat, &is_confirmed));
+            if (has_ended && (may_remove || is_confirmed)) remove_file(path);
+            else if (has_ended && !is_skipped) mark_checked_in(file, &content);
             unlock_file(file);
             is_done = seat || !has_ended;
         }
@@ -7626,7 +7725,7 @@ static int check_out(struct client *client, struct acquire_request *acquire) {
         recover_seats(&session, &names, NULL, 0);
         code = acquire_seats(&session, acquire);
         session.on_poll = NULL;
-        /* After a denial the records stay, because a down server may have missed the checkin. */
+        /* After a denial those records stay, because a down server may have missed the checkin. */
         if (!code) recover_seats(&session, &names, NULL, 1);
     }
     session_close(&session);
@@ -7788,6 +7887,7 @@ static int check_out_anywhere(struct client *client, struct acquire_request *acq
                 return report_pool_failures(&failures, client, &acquire->why);
         }
         double left_s = acquire->began + acquire->wait_s - clock_s();
+        if (awaits_network(client, acquire)) left_s = RECONNECT_S;
         lock();
         int is_live = live_claim(acquire->claim) != NULL;
         double pause = POOL_RETRY_S * (0.75 + 0.5 * random_fraction(client));
@@ -11036,10 +11136,7 @@ static void refresh_local_seats(struct client *client) {
 /* ---- Jobs: one background thread for each asynchronous request ---- */
 
 #define MAX_REACQUIRES 10 /* how many jobs may start reacquiring seats within one second */
-/* A machine may need a minute for its network after it wakes. That includes a try at its end. */
-#define RECONNECT_S 62.0
 #define SERVICE_RETRY_S 5.0
-#define ASLEEP_S 30.0 /* if one attempt and its pause take longer, the machine has slept again */
 
 struct job {
     struct job *next;
@@ -11048,7 +11145,6 @@ struct job {
     struct acquire_request acquire;
     const char *lapse; /* why the seat is being reacquired; NULL for an initial request */
     int was_activated; /* the seat that is being reacquired came from an activation */
-    int has_slept;     /* and it expired while the machine slept */
     /* `acquire` points into the remaining members. */
     char *names, *alternatives, *version, *required;
     char token[TOKEN_SIZE];
@@ -11115,25 +11211,23 @@ static int use_best_source(struct license_search *search, struct acquire_request
 /* Like `use_best_source`, for an activation's expired seat. An unreachable service is retried
    during the grace period, and for a minute after the machine has slept. */
 static int reacquire_activation(struct license_search *search, struct acquire_request *acquire,
-                                int has_slept, struct offline_search *offline) {
+                                struct offline_search *offline) {
     struct session session = {.client = search->client, .claim = acquire->claim};
     double grace_ends_at = acquire->began + acquire->wait_s;
-    double reconnects_until = has_slept ? clock_s() + RECONNECT_S : 0;
     for (;; memset(offline, 0, sizeof *offline)) {
         struct acquire_request attempt = *acquire;
         double tried_at = attempt.began = clock_s();
-        attempt.wait_s = 0;
-        offline->is_reconnecting = tried_at < reconnects_until;
+        attempt.wait_s = attempt.renewed_at = 0; /* no pool may delay the next try */
+        offline->is_reconnecting = awaits_network(search->client, acquire);
         int code = use_best_source(search, &attempt, offline);
         acquire->why = attempt.why;
         if (!code || is_canceled(&session)) return code;
         if (!offline->is_service_down)
             return clock_s() < grace_ends_at ? check_out_anywhere(search->client, acquire) : code;
-        double ends_at = max_of(grace_ends_at, reconnects_until);
-        if (clock_s() >= ends_at && clock_s() <= tried_at + ASLEEP_S) return code;
+        double ends_at = awaits_network(search->client, acquire) ? FOREVER_S : grace_ends_at;
+        if (clock_s() >= ends_at) return code;
         sleep_while_live(search->client, acquire->claim,
                          min_of(ends_at, tried_at + SERVICE_RETRY_S) - clock_s());
-        if (clock_s() > tried_at + ASLEEP_S) reconnects_until = clock_s() + RECONNECT_S;
     }
 }
 
@@ -11147,7 +11241,7 @@ static void run_job(void *it) {
     begin_search(&search, client, acquire->version, acquire->required);
     int uses_offline = !job->lapse && (!acquire->booking || client->booking_is_inferred);
     int code = job->was_activated
-                   ? reacquire_activation(&search, acquire, job->has_slept, &offline)
+                   ? reacquire_activation(&search, acquire, &offline)
                    : use_best_source(&search, acquire, uses_offline ? &offline : NULL);
     if (code) {
         licraft_error why = acquire->why;
@@ -11220,7 +11314,9 @@ static void reacquire_seat(struct seat *seat) {
     struct job *job = new_job(seat->claim, seat->feature, client->grace_s);
     if (job) {
         job->was_activated = seat->is_activation;
-        job->has_slept = seat->ttl > 0 && clock_s() > seat->sent_at + seat->ttl + SERVICE_RETRY_S;
+        /* A local license or a ticket that was withdrawn does not return with the network. */
+        if (seat->home || (seat->model == OFFLINE && seat->ttl > 0))
+            job->acquire.renewed_at = seat->sent_at;
         job->lapse = seat->lapse, job->acquire.features = 1;
         job->acquire.wants->feature = job->names, job->acquire.wants->count = seat->count;
         /* With the old token, a policy that would deny a new checkout allows the replacement. */
@@ -12381,6 +12477,7 @@ static int start_client(struct client *client, licraft_error *error) {
         lock();
         if (good) at_exit();
         client->back_at = clock_s();
+        detect_sleep(client);
         if (good && !client->by_hand && !client->closing) {
             good = start_thread(&client->heartbeats, heartbeat_thread_main, client, 0) &&
                    (!client->on_lost ||

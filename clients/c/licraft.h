@@ -181,7 +181,8 @@ LICRAFT_API licraft_seat *licraft_request_any(licraft_client *client, const char
 /* Return 1 if the seat is valid and the application may keep working, otherwise 0. This blocks, for
    up to `wait_ms`, only while the outcome is undecided: during the initial request, and while an
    expired seat is being reacquired. That happens after the machine was suspended, during `grace`,
-   and when an offline seat or a local license ends.
+   and when an offline seat or a local license ends. After the machine has slept, unreachable
+   servers are retried for a minute, even without `grace`.
 
    `report` may be NULL. Its `event` is the most recent event other than LICRAFT_ASKED and
    LICRAFT_CA_EXPIRING, which only licraft_next returns. */

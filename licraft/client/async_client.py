@@ -79,7 +79,7 @@ from licraft.client.proofs.license_terms import encode_options
 from licraft.client.proofs.proof import LicenseProofVerifier, VendorKey
 from licraft.client.tasks import end
 from licraft.client.typing_compat import P
-from licraft.errors import ClientError, Denied, LicraftError, LimitReached
+from licraft.errors import ClientError, Denied, LicraftError, LimitReached, PoolUnavailable
 from licraft.offline.checkout_records import CheckoutRecord
 from licraft.offline.connection_file import LoadedConnection
 from licraft.offline.saved_servers import FileServers, list_server_urls
@@ -111,7 +111,7 @@ class AsyncSeat(SeatView):
         self._client = client
 
     async def wait_until_valid(self) -> None:
-        """Pause while the client reacquires the expired seat, which can take as long as `grace`.
+        """Pause while the client reacquires the expired seat, for `grace` or a minute after sleep.
 
         Return at once if the seat is valid. Raise SeatLost if it is lost or was checked in.
         """
@@ -716,6 +716,8 @@ class AsyncClient(AsyncOfflineMethods):
         content_type: str = "application/json",
     ) -> T:
         self._ensure_open()
+        if not self._server_selector.configured_urls:
+            raise PoolUnavailable(self._describe_missing_servers(), "unreachable")
         send = partial(
             self._send_to_selected_pool,
             method,

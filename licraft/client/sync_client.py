@@ -62,7 +62,7 @@ class Seat(SeatView):
         self._client = client
 
     def wait_until_valid(self) -> None:
-        """Pause while the client reacquires the expired seat, which can take as long as `grace`.
+        """Pause while the client reacquires the expired seat, for `grace` or a minute after sleep.
 
         Return at once if the seat is valid. Raise SeatLost if it is lost or was checked in.
         """
@@ -227,7 +227,8 @@ class Client(OfflineMethods):
           uses the ID is denied.
         * `grace`: how many seconds to keep trying to reacquire expired seats before they are lost.
           `seat.valid` is False meanwhile. With 0, each server is tried once, and only if this
-          process or its machine was paused, or the seats were offline or local.
+          process or its machine was paused, or the seats were offline or local. After the machine
+          has slept, unreachable servers are retried for at least a minute.
         * `shared`: share one checkout among all identical requests of this client that also set
           `shared`. The seats are returned when the last caller checks in.
 

@@ -9,6 +9,10 @@ A seat stays in its record until a server confirms the checkin. If none does, it
 unlocked record of its own, which has the field `exchange_until`. No process relies on such a
 *returned* seat, so that record is valid in any boot.
 
+Whoever checks in a record's seats deletes it if the pool confirms that. If the pool does not know
+them, their server may be down. The record then gets the field `checked_in`, a Unix time, which
+keeps the other jobs that start on this machine from repeating the checkin at once.
+
 The C client uses the same files. `licraft exec` loads this module, so it imports little. No
 failure here affects a checkout: without a record, the seats expire after their TTL.
 """
@@ -28,11 +32,17 @@ from licraft.util.portable.uptime import boottime, read_boot_id
 TYPE_CHECKING = False  # Avoids importing `typing`, which is slow to load.
 if TYPE_CHECKING:
     from collections.abc import Sequence
+    from typing import Any
 
 LONG_TTL_S = 60.0
 """Only seats with a longer TTL are recorded. Others expire soon, and cost no disk access."""
 MAX_RECORDED = 100
 """The most checkouts in one record, which is rewritten at each change."""
+_MAX_BYTES = 1024 * 1024
+_MAX_TOKEN_CHARS = 2048
+_REPEAT_AFTER_S = 15.0
+"""How long a checkin that the pool has not confirmed is not repeated."""
+_DAMAGE = (OSError, ValueError, LookupError, TypeError, OverflowError, RecursionError)
 _SAME_BOOT_S = 10.0
 """On systems without a boot ID, how much two estimates of one boot's time may differ."""
 _FIRST_INHERITED_FD = 100
@@ -92,8 +102,7 @@ class CheckoutRecord:
         # With padding, one write replaces the content, so a crash cannot leave half of it.
         content = json.dumps(fields).encode().ljust(len(self._content))
         if content != self._content:
-            os.lseek(self._fd, 0, os.SEEK_SET)
-            os.write(self._fd, content)
+            _overwrite(self._fd, content)
             self._content = content
 
     def _create(self) -> None:
@@ -150,6 +159,20 @@ class AbandonedRecord:
             os.close(self._fd)
             self._fd = None
 
+    def was_just_checked_in(self) -> bool:
+        """Return whether the locked record has a recent `mark_checked_in`."""
+        with suppress(*_DAMAGE):
+            if self._fd is not None:
+                return bool(0 <= time.time() - _read(self._fd)["checked_in"] < _REPEAT_AFTER_S)
+        return False
+
+    def mark_checked_in(self) -> None:
+        """Note in the locked record that the pool has responded to the checkin of its seats."""
+        with suppress(*_DAMAGE):
+            if self._fd is not None:
+                fields = _read(self._fd) | {"checked_in": int(time.time())}
+                _overwrite(self._fd, json.dumps(fields).encode().ljust(os.fstat(self._fd).st_size))
+
     def remove(self) -> None:
         """Delete the locked record, once its checkouts have ended."""
         if self._fd is not None:
@@ -192,21 +215,42 @@ def _read_if_abandoned(path: str) -> AbandonedRecord | None:
         # The owner of an empty file may be about to lock it.
         if not os.path.getsize(path) or (fd := _open_unless_locked(path)) is None:
             return None
-        with open(fd, "rb") as file:
-            fields = json.load(file)
-        if fields["machine"] != _read_installation_id():
+        try:
+            fields = _read(fd)
+        finally:
+            os.close(fd)
+        if fields["machine"] != _read_installation_id() or len(fields["seats"]) > MAX_RECORDED:
             return None
         seats = [
             RecordedSeat(s["feature"], s["count"], s["url"], s["token"]) for s in fields["seats"]
         ]
+        if not all(map(_is_intact, seats)):
+            return None
         boot = read_boot_id()
         is_this_boot = fields["boot"] == boot and (
             bool(boot) or abs(fields["booted"] - _estimate_boot_time()) < _SAME_BOOT_S
         )
         until = fields.get("exchange_until")
         return AbandonedRecord(path, fields["servers"], seats, is_this_boot, until)
-    except (OSError, ValueError, LookupError, TypeError):
+    except _DAMAGE:
         return None
+
+
+def _is_intact(seat: RecordedSeat) -> bool:
+    """Return whether a seat can be shown to the user, and a server would accept its checkin."""
+    is_token = seat.token.isascii() and 0 < len(seat.token) <= _MAX_TOKEN_CHARS
+    return is_token and (seat.feature + seat.token).isprintable()
+
+
+def _read(fd: int) -> Any:
+    """Parse the start of an open record, which is all of it unless the record is damaged."""
+    os.lseek(fd, 0, os.SEEK_SET)
+    return json.loads(os.read(fd, min(os.fstat(fd).st_size, _MAX_BYTES)))
+
+
+def _overwrite(fd: int, content: bytes) -> None:
+    os.lseek(fd, 0, os.SEEK_SET)
+    os.write(fd, content)
 
 
 def _estimate_boot_time() -> int:

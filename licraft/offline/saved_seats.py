@@ -26,6 +26,7 @@ Processes and threads, in Python and in C, follow two rules:
 from __future__ import annotations
 
 import errno
+import glob
 import os
 import sys
 import time
@@ -47,6 +48,7 @@ from licraft.offline.fingerprint import (
     machine_fingerprint,
     spare_traits,
 )
+from licraft.offline.license_files import MAX_FILE_BYTES, read_regular_file
 from licraft.offline.proof_dates import advance_to_day
 from licraft.offline.storage_directory import ASKED_SUFFIX as ASKED_SUFFIX
 from licraft.offline.storage_directory import (
@@ -67,6 +69,7 @@ GIVEN_BACK = "it was given back"
 _CLOCK_SETBACK_WARNING_S = 60.0
 _EXPIRED_RETENTION_S = 7 * 86_400.0
 _MAX_LOCK_SLOTS = 2 * MAX_OFFLINE_SEATS
+_MAX_TIME_S = 1e12
 _LOCK_TIMEOUT_S = 5.0
 _LOCK_POLL_S = 0.002
 _SEAT_MODE = 0o666 if sys.platform == "win32" else PRIVATE
@@ -218,7 +221,7 @@ class OfflineSeatStore:
         deadline = time.monotonic() + _LOCK_TIMEOUT_S
         with suppress(OSError):
             path = self.folder / "files.lock"
-            while (file := _try_lock(path.open("wb"))) is None and time.monotonic() < deadline:
+            while not (file := _try_lock(_open_lock(path, "wb"))) and time.monotonic() < deadline:
                 time.sleep(_LOCK_POLL_S)  # File locks have no timeout of their own.
         try:
             yield file is not None
@@ -288,12 +291,22 @@ class OfflineSeatStore:
         """Read a seat file. Raises TextError if it is corrupt or missing."""
         path = self.folder / f"{id}{state}"
         try:
-            content, _, check = path.read_bytes().partition(b"\n")
+            content, _, check = read_regular_file(str(path), MAX_FILE_BYTES).partition(b"\n")
             if sha256(content).hexdigest().encode() == check.strip():
-                return msgspec.json.decode(content, type=SavedSeat)
+                saved = msgspec.json.decode(content, type=SavedSeat)
+                moment = saved.moment
+                times = (
+                    saved.asked_s,
+                    saved.length_s,
+                    moment.seen_s,
+                    moment.steady_s,
+                    moment.ahead_s,
+                )
+                if all(abs(each) < _MAX_TIME_S for each in times):
+                    return saved
         except OSError as error:
             raise TextError(f"{path} cannot be read: {error.strerror}") from None
-        except msgspec.DecodeError:
+        except (ValueError, OverflowError, RecursionError, msgspec.DecodeError):
             pass
         raise TextError(f"{path} is damaged")
 
@@ -379,7 +392,7 @@ class OfflineSeatStore:
 
     def forget(self, id: str) -> None:
         """Delete all files of the offline checkout with this ID."""
-        for path in self.folder.glob(f"{id}.*"):
+        for path in self.folder.glob(f"{glob.escape(id)}.*"):
             with suppress(OSError):
                 path.unlink()
 
@@ -535,11 +548,17 @@ class OfflineSeatStore:
 def _open_slot(path: Path) -> IO[bytes]:
     """Open a seat's lock file, for writing if possible, because NFS locks no other file."""
     try:
-        return path.open("wb")
+        return _open_lock(path, "wb")
     except OSError:
-        if not path.is_file():
+        if not os.path.exists(path):
             raise
-        return path.open("rb")
+        return _open_lock(path, "rb")
+
+
+def _open_lock(path: Path, mode: str) -> IO[bytes]:
+    """Open a lock file, without blocking if a FIFO is in its place."""
+    extra = getattr(os, "O_NONBLOCK", 0)
+    return open(path, mode, opener=lambda name, flags: os.open(name, flags | extra, 0o666))
 
 
 def _try_lock(file: IO[bytes]) -> IO[bytes] | None:

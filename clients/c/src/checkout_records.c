@@ -5,6 +5,8 @@
 #define MAX_RECORDED 100
 #define INSTALLATION_ID_SIZE 33
 #define SAME_BOOT_S 10.0
+#define REPEAT_AFTER_S 15.0 /* how long a checkin that the pool has not confirmed is not repeated  \
+                             */
 
 /* Write the path of a record, or with "" of their directory, into PATH_SIZE bytes. Returns 0 if
    there is none. */
@@ -54,6 +56,39 @@ static int is_from_here(const char *record) {
 static int may_exchange(const char *record) {
     const char *until = json_member(record, "exchange_until");
     return !until || wall_s() < json_number(until, 0);
+}
+
+/* Return whether a server would accept the checkin of a record's seats. */
+static int is_intact(const char *seat) {
+    char token[TOKEN_SIZE];
+    for (int count = 0; seat; seat = json_next(seat)) {
+        json_string(json_member(seat, "token"), token, sizeof token);
+        if (!*token || ++count > MAX_RECORDED) return 0;
+        for (const char *at = token; *at; at++)
+            if (*at < ' ' || *at > '~') return 0;
+    }
+    return 1;
+}
+
+static int was_just_checked_in(const char *record) {
+    double age_s = wall_s() - json_number(json_member(record, "checked_in"), 0);
+    return age_s >= 0 && age_s < REPEAT_AFTER_S;
+}
+
+/* Note in a locked record that the pool has responded to the checkin of its seats. */
+static void mark_checked_in(intptr_t file, const struct text *content) {
+    struct text text = {0};
+    add_json(&text, "{'checked_in':#", (double)(long long)wall_s());
+    for (const char *key = json_first_key(json_validate(content->data)); key;
+         key = json_next_key(key)) {
+        if (json_equals(key, "checked_in")) continue;
+        add(&text, ","), add_value(&text, key), add(&text, ":");
+        add_value(&text, json_key_value(key));
+    }
+    add(&text, "}");
+    while (!text.failed && text.size < content->size) add(&text, " ");
+    if (!text.failed) write_locked_file(file, text.data, text.size);
+    free(text.data);
 }
 
 static int create_record(struct record *record) {

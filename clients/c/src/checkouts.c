@@ -20,6 +20,8 @@ struct acquire_request {
     const char *instead_of;  /* the token of the expired seat being replaced, or NULL */
     const char *repeated_id; /* the ID of an earlier request to send instead of `id`, or NULL */
     double wait_s, began;
+    /* If nonzero, when the expired seat was last renewed. See `awaits_network`. */
+    double renewed_at;
     double ttl; /* of the granted seats, or 0; a stalled server may keep its own grant that long */
     char id[NONCE_SIZE], nonce[PROOF_NONCE_SIZE];
     int legacy;        /* a 0.1 server rejected the newer request fields, so omit them */
@@ -525,6 +527,14 @@ static void poll_queue_position(struct session *session, struct server *server) 
                   0);
 }
 
+/* Return whether a request must retry unreachable servers even if its wait is over. */
+static int awaits_network(struct client *client, const struct acquire_request *acquire) {
+    lock();
+    int awaits = acquire->renewed_at > 0 && is_reconnecting(client, acquire->renewed_at);
+    unlock();
+    return awaits;
+}
+
 /* Acquire seats from the pool, with retries. Returns a result code and sets `acquire->why`. */
 static int acquire_seats(struct session *session, struct acquire_request *acquire) {
     struct client *client = session->client;
@@ -537,9 +547,11 @@ static int acquire_seats(struct session *session, struct acquire_request *acquir
         return set_error(&acquire->why, LICRAFT_FAILED,
                          "cannot get random numbers from the operating system");
     for (int round = 0; outcome == TRY_NEXT; round++) {
+        int is_wait_over = clock_s() >= acquire->began + acquire->wait_s;
+        int each = round < 2 || (is_wait_over && awaits_network(client, acquire));
         /* A checkin that has timed out counts as the first round, which has a short timeout. */
         if (session->has_met_silence) session->has_met_silence = 0, acquire->silent = 1;
-        else outcome = try_servers(session, acquire, timeout_s, round < 2);
+        else outcome = try_servers(session, acquire, timeout_s, each);
         /* Increase the timeout, because distant or busy servers need longer. */
         double left_s = acquire->began + acquire->wait_s - clock_s();
         timeout_s = clamp(4 * HANG_S, min_of(2 * timeout_s, left_s / 2), QUEUE_CHECK_S);
@@ -547,7 +559,8 @@ static int acquire_seats(struct session *session, struct acquire_request *acquir
         for (int i = 0; i < MAX_SERVERS; i++)
             if (acquire->unanswered_at[i] > 0) acquire->may_move_on = 0;
         if (acquire->may_move_on && !acquire->referral.code) break;
-        if (is_canceled(session) || acquire->unproved || pause > left_s) break;
+        if (is_canceled(session) || acquire->unproved) break;
+        if (pause > left_s && !awaits_network(client, acquire)) break;
         /* After an outage, all clients return at once, and a watch needs a second connection. */
         if (round < 2 && !acquire->referral.code) acquire->watch_s = OUTAGE_WATCH_S;
         if (acquire->may_wait_at_site) acquire->referral.code = LICRAFT_OK;

@@ -250,8 +250,10 @@ struct client {
     int in_callback; /* `callback_thread` is running `on_lost` for `callback_seat` */
     thread_id callback_thread;
     licraft_seat *callback_seat;
-    double back_at;            /* when heartbeat processing should next run, unless suspended */
-    double away_until, away_s; /* end and duration of the last suspension */
+    double back_at;             /* when heartbeat processing should next run, unless suspended */
+    double away_until, away_s;  /* end and duration of the last suspension */
+    double checked_at, awake_s; /* the clock readings of the last check for a sleep */
+    double woke_at;             /* the end of the machine's last sleep */
     unsigned long long random_state;
     licraft_error failure; /* a settings error, which makes every request fail */
     /* The remaining members do not change after the client starts. */
@@ -308,12 +310,29 @@ static double timeout_seconds(int64_t wait_ms) {
     return wait_ms < 0 ? 1e9 : min_of((double)wait_ms / 1000, 1e9);
 }
 
+/* A machine may need a minute for its network after it wakes. That includes a try at its end. */
+#define RECONNECT_S 62.0
+
+static void detect_sleep(struct client *client) {
+    double now = clock_s();
+    if (has_slept(now - client->checked_at, &client->awake_s)) client->woke_at = now;
+    client->checked_at = now;
+}
+
+/* Return whether the machine has slept since `renewed_at`, and woke within a minute. The caller
+   holds the lock. */
+static int is_reconnecting(struct client *client, double renewed_at) {
+    detect_sleep(client);
+    return client->woke_at > renewed_at && clock_s() < client->woke_at + RECONNECT_S;
+}
+
 /* Record that the process is running and when it should next run, to detect suspensions. The caller
    holds the lock. */
 static void record_activity(struct client *client, double back_in_s) {
     double now = clock_s();
     if (now > client->back_at + 1) client->away_until = now, client->away_s = now - client->back_at;
     client->back_at = now + back_in_s;
+    detect_sleep(client);
 }
 
 /* Return whether the process was suspended (the machine slept, or the process was stopped) when a

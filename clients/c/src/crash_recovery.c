@@ -56,9 +56,10 @@ static int exchange_seat(struct session *session, struct acquire_request *acquir
     return code;
 }
 
-/* Check in a record's seats other than `except`. Returns whether the pool has accepted that. */
+/* Check in a record's seats other than `except`. Returns whether the pool has accepted that, and
+   clears `are_confirmed` if it does not know one of them. */
 static int check_in_recorded(struct session *session, struct server *server, const char *record,
-                             const char *except) {
+                             const char *except, int *are_confirmed) {
     const char *seat = json_first(json_member(record, "seats"));
     char token[TOKEN_SIZE];
     /* The repeat of an unconfirmed checkin takes no longer than a checkout's first round. */
@@ -70,7 +71,13 @@ static int check_in_recorded(struct session *session, struct server *server, con
         struct server *home = find_recorded_server(session->route, json_member(seat, "url"));
         char *body = build_checkin_body(token);
         double began = clock_s();
-        good = body && !check_in(session, home ? home : server, body, 2 * HANG_S, extra_s);
+        int is_confirmed = 0;
+        good = body && !send_checkin(session, home ? home : server, body, 2 * HANG_S, extra_s,
+                                     &is_confirmed);
+        lock();
+        if (body) finish_checkin(session->client, session->route, body, is_confirmed);
+        unlock();
+        *are_confirmed &= is_confirmed;
         session->has_met_silence = !good && clock_s() >= began + 2 * HANG_S;
         free(body);
     }
@@ -79,7 +86,7 @@ static int check_in_recorded(struct session *session, struct server *server, con
 
 /* Go through the records in `names` that no process has locked. Given a request, exchange the first
    seat that covers it, as `exchange_seat` does. Given NULL, check in all seats. `may_remove` allows
-   deleting the records that were dealt with. */
+   deleting the records whose checkin the pool has answered without confirming it. */
 static int recover_seats(struct session *session, const struct text *names,
                          struct acquire_request *acquire, int may_remove) {
     int code = NOT_EXCHANGED, is_done = 0;
@@ -95,10 +102,14 @@ static int recover_seats(struct session *session, const struct text *names,
             acquire && may_exchange(record) ? find_replaceable(acquire, seats) : NULL;
         struct server *server =
             seat || !acquire ? find_common_server(session->route, record) : NULL;
-        if (server && lock_file(path, MUST_BE_WRITABLE, &file) > 0) {
+        if (server && is_intact(seats) && lock_file(path, MUST_BE_WRITABLE, &file) > 0) {
             if (seat) code = exchange_seat(session, acquire, seat);
-            int has_ended = !(seat && code) && check_in_recorded(session, server, record, seat);
-            if (has_ended && may_remove) remove_file(path);
+            int is_skipped = !seat && was_just_checked_in(record), is_confirmed = !is_skipped;
+            int has_ended =
+                is_skipped || (!(seat && code) &&
+                               check_in_recorded(session, server, record, seat, &is_confirmed));
+            if (has_ended && (may_remove || is_confirmed)) remove_file(path);
+            else if (has_ended && !is_skipped) mark_checked_in(file, &content);
             unlock_file(file);
             is_done = seat || !has_ended;
         }
@@ -124,7 +135,7 @@ static int check_out(struct client *client, struct acquire_request *acquire) {
         recover_seats(&session, &names, NULL, 0);
         code = acquire_seats(&session, acquire);
         session.on_poll = NULL;
-        /* After a denial the records stay, because a down server may have missed the checkin. */
+        /* After a denial those records stay, because a down server may have missed the checkin. */
         if (!code) recover_seats(&session, &names, NULL, 1);
     }
     session_close(&session);

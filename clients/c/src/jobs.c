@@ -1,10 +1,7 @@
 /* ---- Jobs: one background thread for each asynchronous request ---- */
 
 #define MAX_REACQUIRES 10 /* how many jobs may start reacquiring seats within one second */
-/* A machine may need a minute for its network after it wakes. That includes a try at its end. */
-#define RECONNECT_S 62.0
 #define SERVICE_RETRY_S 5.0
-#define ASLEEP_S 30.0 /* if one attempt and its pause take longer, the machine has slept again */
 
 struct job {
     struct job *next;
@@ -13,7 +10,6 @@ struct job {
     struct acquire_request acquire;
     const char *lapse; /* why the seat is being reacquired; NULL for an initial request */
     int was_activated; /* the seat that is being reacquired came from an activation */
-    int has_slept;     /* and it expired while the machine slept */
     /* `acquire` points into the remaining members. */
     char *names, *alternatives, *version, *required;
     char token[TOKEN_SIZE];
@@ -80,25 +76,23 @@ static int use_best_source(struct license_search *search, struct acquire_request
 /* Like `use_best_source`, for an activation's expired seat. An unreachable service is retried
    during the grace period, and for a minute after the machine has slept. */
 static int reacquire_activation(struct license_search *search, struct acquire_request *acquire,
-                                int has_slept, struct offline_search *offline) {
+                                struct offline_search *offline) {
     struct session session = {.client = search->client, .claim = acquire->claim};
     double grace_ends_at = acquire->began + acquire->wait_s;
-    double reconnects_until = has_slept ? clock_s() + RECONNECT_S : 0;
     for (;; memset(offline, 0, sizeof *offline)) {
         struct acquire_request attempt = *acquire;
         double tried_at = attempt.began = clock_s();
-        attempt.wait_s = 0;
-        offline->is_reconnecting = tried_at < reconnects_until;
+        attempt.wait_s = attempt.renewed_at = 0; /* no pool may delay the next try */
+        offline->is_reconnecting = awaits_network(search->client, acquire);
         int code = use_best_source(search, &attempt, offline);
         acquire->why = attempt.why;
         if (!code || is_canceled(&session)) return code;
         if (!offline->is_service_down)
             return clock_s() < grace_ends_at ? check_out_anywhere(search->client, acquire) : code;
-        double ends_at = max_of(grace_ends_at, reconnects_until);
-        if (clock_s() >= ends_at && clock_s() <= tried_at + ASLEEP_S) return code;
+        double ends_at = awaits_network(search->client, acquire) ? FOREVER_S : grace_ends_at;
+        if (clock_s() >= ends_at) return code;
         sleep_while_live(search->client, acquire->claim,
                          min_of(ends_at, tried_at + SERVICE_RETRY_S) - clock_s());
-        if (clock_s() > tried_at + ASLEEP_S) reconnects_until = clock_s() + RECONNECT_S;
     }
 }
 
@@ -112,7 +106,7 @@ static void run_job(void *it) {
     begin_search(&search, client, acquire->version, acquire->required);
     int uses_offline = !job->lapse && (!acquire->booking || client->booking_is_inferred);
     int code = job->was_activated
-                   ? reacquire_activation(&search, acquire, job->has_slept, &offline)
+                   ? reacquire_activation(&search, acquire, &offline)
                    : use_best_source(&search, acquire, uses_offline ? &offline : NULL);
     if (code) {
         licraft_error why = acquire->why;
@@ -185,7 +179,9 @@ static void reacquire_seat(struct seat *seat) {
     struct job *job = new_job(seat->claim, seat->feature, client->grace_s);
     if (job) {
         job->was_activated = seat->is_activation;
-        job->has_slept = seat->ttl > 0 && clock_s() > seat->sent_at + seat->ttl + SERVICE_RETRY_S;
+        /* A local license or a ticket that was withdrawn does not return with the network. */
+        if (seat->home || (seat->model == OFFLINE && seat->ttl > 0))
+            job->acquire.renewed_at = seat->sent_at;
         job->lapse = seat->lapse, job->acquire.features = 1;
         job->acquire.wants->feature = job->names, job->acquire.wants->count = seat->count;
         /* With the old token, a policy that would deny a new checkout allows the replacement. */

@@ -227,6 +227,7 @@ static int start_client(struct client *client, licraft_error *error) {
         lock();
         if (good) at_exit();
         client->back_at = clock_s();
+        detect_sleep(client);
         if (good && !client->by_hand && !client->closing) {
             good = start_thread(&client->heartbeats, heartbeat_thread_main, client, 0) &&
                    (!client->on_lost ||

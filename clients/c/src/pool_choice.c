@@ -83,6 +83,7 @@ static int check_out_anywhere(struct client *client, struct acquire_request *acq
                 return report_pool_failures(&failures, client, &acquire->why);
         }
         double left_s = acquire->began + acquire->wait_s - clock_s();
+        if (awaits_network(client, acquire)) left_s = RECONNECT_S;
         lock();
         int is_live = live_claim(acquire->claim) != NULL;
         double pause = POOL_RETRY_S * (0.75 + 0.5 * random_fraction(client));

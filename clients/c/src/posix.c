@@ -47,6 +47,19 @@ static double clock_s(void) {
     }
 }
 
+/* Return whether the machine has slept since the call `passed_s` ago, which has set `awake_s`. */
+static int has_slept(double passed_s, double *awake_s) {
+    struct timespec now = {0, 0};
+    double before_s = *awake_s;
+#if defined __linux__
+    clock_gettime(CLOCK_MONOTONIC_RAW, &now);
+#else
+    clock_gettime(CLOCK_UPTIME_RAW, &now);
+#endif
+    *awake_s = (double)now.tv_sec + (double)now.tv_nsec / 1e9; /* this clock stops during sleep */
+    return passed_s - (*awake_s - before_s) > 1;
+}
+
 typedef pthread_t thread_id;
 typedef pthread_cond_t cond_var;
 

@@ -124,7 +124,7 @@ static int replace_public_file(const char *path, const char *temporary, const ch
 
 /* Write and fsync a file that only its owner can read. */
 static int write_file(const char *path, const char *bytes, size_t size) {
-    int file = open(path, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0600);
+    int file = open(path, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC | O_NONBLOCK, 0600);
     int good = file >= 0 && write(file, bytes, size) == (ssize_t)size && !fsync(file);
     return file >= 0 && !close(file) && good;
 }
@@ -173,7 +173,8 @@ static int file_identity(const char *path, uint64_t *place, uint64_t *came) {
 /* Lock a file until `unlock_file` or process exit. Returns 1 on success, 0 if the file is already
    locked, or -1 if locking is not possible in this directory. */
 static int lock_file(const char *path, enum lock_access mode, intptr_t *into) {
-    int file = open(path, O_WRONLY | O_CREAT | O_CLOEXEC, 0600); /* NFS locks no other file */
+    /* NFS locks only a writable file. A FIFO in its place must not block. */
+    int file = open(path, O_WRONLY | O_CREAT | O_CLOEXEC | O_NONBLOCK, 0600);
     if (file < 0 && mode == MAY_BE_READ_ONLY) file = open(path, O_RDONLY | O_CLOEXEC | O_NONBLOCK);
     if (file < 0) return -1;
     if (!flock(file, LOCK_EX | LOCK_NB)) return *into = file, 1;

@@ -99,7 +99,8 @@ static const char *expiry_reason(const struct seat *seat) {
 static int check_held(struct seat *seat) {
     if (seat->state != HELD || clock_s() < seat->sent_at + seat->ttl) return seat->state == HELD;
     if (seat->claim && !seat->claim->plain &&
-        (!seat->home || seat->client->grace_s > 0 || was_suspended(seat))) {
+        (!seat->home || seat->client->grace_s > 0 || was_suspended(seat) ||
+         is_reconnecting(seat->client, seat->sent_at))) {
         seat->state = LAPSED;
         seat->lapse = expiry_reason(seat);
         unlock_seat(seat);

@@ -32,6 +32,12 @@ static double clock_s(void) {
     return (double)GetTickCount64() / 1000;
 }
 
+/* No clock stops in every kind of sleep, so any long pause between two calls counts as one. */
+static int has_slept(double passed_s, double *awake_s) {
+    (void)awake_s;
+    return passed_s > 30;
+}
+
 static void lock(void) {
     AcquireSRWLockExclusive(&mutex);
 }

@@ -214,7 +214,7 @@ class ExecSeats:
         from licraft.util.value_parsing import format_duration
 
         grace_s = choose_grace_s(seat._checkout, self._grace_s)
-        if seat._checkout.is_activation and grace_s < 60:  # See `_reacquire_activation`.
+        if grace_s < 60:  # See `licraft.client.checkouts.absence`.
             return f"{format_duration(grace_s)}, or about a minute if this machine has slept"
         return format_duration(grace_s)
 

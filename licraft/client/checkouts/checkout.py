@@ -16,7 +16,8 @@ grant (see `orphaned_grants`).
 
 Retries. The first round tries every server once. After that, while wait time remains, the client
 tries one server per round. The delay starts at 0.4 to 0.6 s and grows to 2.6 to 4.4 s, or roughly
-follows the retry delay that the servers request.
+follows the retry delay that the servers request. A seat that is reacquired after a sleep goes on
+without wait time, with rounds of all servers, until a minute is over (see `absence`).
 
 Queuing. A request waits in a server's queue for `SLICE_S` and is then sent again, because proxies
 and firewalls close connections that are idle for a minute. The request reports how long it has
@@ -48,6 +49,7 @@ import msgspec
 from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
+from licraft.client.checkouts.absence import IS_RECONNECTING
 from licraft.client.checkouts.checkout_hedging import WATCH_S as WATCH_S
 from licraft.client.checkouts.checkout_hedging import HedgedCheckout
 from licraft.client.checkouts.checkout_requests import TEMPORARY_DENIALS as TEMPORARY_DENIALS
@@ -269,6 +271,7 @@ class CheckoutRequester:
         pending = run.pending
         servers = 2 * MAX_SERVERS
         pause_s = FIRST_PAUSE_S
+        is_reconnecting = IS_RECONNECTING.get()
         while self.already_sent_to:
             url = self.already_sent_to.pop()
             pending.begin_attempt(url)
@@ -284,7 +287,7 @@ class CheckoutRequester:
             delay_s = max(pause_s, min(after_s, MAX_PAUSE_S)) * random.uniform(0.75, 1.25)
             is_worth_retrying = returns_to_site or not pending.is_hopeless(failures)
             pause = None
-            if is_worth_retrying and delay_s <= pending.remaining_wait_s():
+            if is_worth_retrying and (delay_s <= pending.remaining_wait_s() or is_reconnecting()):
                 pause = loop.create_future()
                 loop.call_later(delay_s, pause.set_result, None)
             referral = pending.referral.denial
@@ -292,7 +295,8 @@ class CheckoutRequester:
                 return holds
             if pending.referral.denial and not referral:  # A slow site has only now referred it.
                 continue
-            if pause is None:
+            # The machine may have slept again while slow servers were awaited.
+            if pause is None and not (is_worth_retrying and is_reconnecting()):
                 run.raise_if_unreached()
                 failures = pending.list_failures(self._server_selector.site_urls)
                 raise build_checkout_error(failures, pending.referral.denial)
@@ -300,7 +304,7 @@ class CheckoutRequester:
                 pending.referral.denial = None
             elif failures and servers > 1:
                 pending.watch_period_s = OUTAGE_PERIOD_S
-            servers = 1
+            servers = 2 * MAX_SERVERS if is_reconnecting() and not pending.remaining_wait_s() else 1
             pause_s = min(pause_s * 1.5, MAX_PAUSE_S)
 
     async def _run_round(self, run: _CheckoutRun, servers: int) -> list[HeldCheckout] | None:

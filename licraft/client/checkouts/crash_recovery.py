@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterable, Sequence
+from contextlib import suppress
 
 from msgspec.structs import replace
 
@@ -76,7 +77,7 @@ class CrashRecovery:
         checked_in = await self._check_in(records)
         spent_s = min(now() - began_s, _OLD_CHECKIN_S) if records else 0.0
         granted = await self._requester.check_out_all(request, unreached, spent_s)
-        # After a denial the records stay, because a down server may have missed the checkin.
+        # After a denial these records stay, because a down server may have missed the checkin.
         _remove(checked_in)
         return granted
 
@@ -102,17 +103,30 @@ class CrashRecovery:
         done: list[AbandonedRecord] = []
         for record in records:
             with record as is_locked:
-                timeout_s = _OLD_CHECKIN_S if record.is_returned else None
-                for seat in record.seats if is_locked else ():
-                    checkin = self._manager.check_in([seat.token], self._url_of(seat))
-                    try:
-                        if not await asyncio.wait_for(checkin, timeout_s):
-                            return done
-                    except TimeoutError:
-                        return done
-                if is_locked:
-                    done.append(record)
+                if not is_locked:
+                    continue
+                if not (record.was_just_checked_in() or await self._check_in_record(record)):
+                    break
+                done.append(record)
         return done
+
+    async def _check_in_record(self, record: AbandonedRecord) -> bool:
+        """Check in a locked record's seats, and return whether the pool has responded."""
+        is_confirmed = True
+        for seat in record.seats:
+            checkin = self._manager.send_checkin([seat.token], self._url_of(seat))
+            response = None
+            with suppress(TimeoutError):
+                timeout_s = _OLD_CHECKIN_S if record.is_returned else None
+                response = await asyncio.wait_for(checkin, timeout_s)
+            if response is None:
+                return False
+            is_confirmed = is_confirmed and not response.unknown
+        if is_confirmed:
+            record.remove()
+        else:
+            record.mark_checked_in()
+        return True
 
     def _url_of(self, seat: RecordedSeat) -> str:
         """Return where to send a seat's token. A file never adds a server to the client's list."""

@@ -1,7 +1,8 @@
 """Management of a client's checkouts: heartbeat scheduling, loss reporting and checkin.
 
 When a checkout expires, the client tries to reacquire the seats before it reports a loss. It does
-so if the process itself was paused, and for as long as the checkout's grace period allows.
+so if the process itself was paused, and for as long as the checkout's grace period allows. After a
+sleep, unreachable servers are retried for a minute in any case (see `absence`).
 
 Each batch of heartbeats runs in its own task (see `heartbeats`), so that a slow server does not
 delay the checkouts on other servers.
@@ -27,7 +28,7 @@ from licraft.client.callbacks import (
     make_clean_context,
     warn_at_call_site,
 )
-from licraft.client.checkouts.absence import PauseDetector, format_rough_duration
+from licraft.client.checkouts.absence import IS_RECONNECTING, PauseDetector, format_rough_duration
 from licraft.client.checkouts.checkout_recorder import CheckoutRecorder
 from licraft.client.checkouts.heartbeat_timing import FIRST_HEARTBEAT_EARLY, heartbeat_delay
 from licraft.client.checkouts.heartbeats import (
@@ -339,7 +340,7 @@ class CheckoutManager:
                 )
         finally:
             # Set the timer even after a MemoryError or a bug in the code above.
-            if self._renewals and self._next_tick is None:
+            if len(self) and self._next_tick is None:
                 pause_s = min(max(self._first_due - self._clock(), 0.005), WATCH_S)
                 loop = asyncio.get_running_loop()
                 self._next_tick = loop.call_later(
@@ -367,9 +368,8 @@ class CheckoutManager:
                 self._warn_idle_timeout(checkout)
                 continue
             self.stop_renewing(checkout)
-            asks = (
-                checkout.grace_s or checkout.needs_no_server or self._was_process_paused(checkout)
-            )
+            was_away = self._was_process_paused(checkout) or self.is_reconnecting(checkout)
+            asks = checkout.grace_s or checkout.needs_no_server or was_away
             if validity.may_be_reacquired and checkout.reacquire and asks:
                 asking = asyncio.get_running_loop().create_task(self._reacquire(checkout))
                 self._reacquire_tasks[checkout] = asking
@@ -414,11 +414,17 @@ class CheckoutManager:
             and away.length_s > checkout.heartbeat_s
         )
 
+    def is_reconnecting(self, checkout: HeldCheckout) -> bool:
+        """Return whether an expired checkout still waits for the network after a sleep."""
+        return self._pause_detector.is_reconnecting(checkout.current_validity().sent_at)
+
     async def _reacquire(self, checkout: HeldCheckout) -> None:
         """Check out new seats to replace an expired checkout, or report the loss if that fails."""
         assert checkout.reacquire is not None
         checkout.last_gap = self._describe_loss(checkout)
         self._notify_suspended_or_resumed(checkout, checkout.current_validity())
+        if not (checkout.local_model or checkout.is_activation):  # No pool may delay those.
+            IS_RECONNECTING.set(partial(self.is_reconnecting, checkout))
         tasks: list[asyncio.Task[HeldCheckout]] = []
         new: HeldCheckout | None = None
         try:
@@ -592,10 +598,10 @@ class CheckoutManager:
             return True
         done = True
         for part in split_into_batches(tokens):
-            done = await self._check_in_batch(list(tokens[part]), owner_url) and done
+            done = await self.send_checkin(list(tokens[part]), owner_url) is not None and done
         return done
 
-    async def _check_in_batch(self, tokens: list[str], owner_url: str) -> bool:
+    async def send_checkin(self, tokens: list[str], owner_url: str) -> CheckinAnswer | None:
         """Check in a batch of checkouts in one request, trying other servers if necessary.
 
         A request to a slow server stays open while the next server is tried.
@@ -635,7 +641,7 @@ class CheckoutManager:
             )
         finally:
             self.recorder.finish_checkin(tokens, response)
-        return response is not None
+        return response
 
 
 def group_tokens_by_server(checkouts: Iterable[HeldCheckout]) -> dict[str, list[str]]:

@@ -18,6 +18,7 @@ from urllib.parse import unquote
 from msgspec import Struct
 from msgspec.structs import replace
 
+from licraft.client.checkouts.absence import IS_RECONNECTING
 from licraft.client.checkouts.checkout import FIRST_PAUSE_S, MAX_PAUSE_S, CheckoutRequester
 from licraft.client.checkouts.checkout_requests import Wish, acceptable_seat_counts
 from licraft.client.checkouts.crash_recovery import CrashRecovery
@@ -166,7 +167,8 @@ class PoolRouter:
                 return await self._try_each(attempt, acceptable_seat_counts(request), may_continue)
             except ClientError as error:
                 delay_s = pause_s * random.uniform(0.75, 1.25)
-                if not (unreached and may_continue(error)) or loop.time() + delay_s > until_s:
+                has_time = loop.time() + delay_s <= until_s or IS_RECONNECTING.get()()
+                if not (unreached and may_continue(error) and has_time):
                     raise
             await asyncio.sleep(delay_s)  # Back off before the next round.
             pause_s = min(pause_s * 1.5, MAX_PAUSE_S)

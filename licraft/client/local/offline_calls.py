@@ -29,7 +29,7 @@ from licraft.client.checkouts.pool_router import PoolRouter
 from licraft.client.checkouts.seats import HeldCheckout
 from licraft.client.clock import Clock
 from licraft.client.network.configured_pools import ConfiguredPools
-from licraft.client.network.servers import ServerSelector
+from licraft.client.network.servers import ServerSelector, describe_setup
 from licraft.client.proofs.license_terms import RequiredTerms, encode_options
 from licraft.client.proofs.proof import LicenseProofVerifier
 from licraft.client.tasks import end
@@ -38,14 +38,9 @@ from licraft.errors import ClientError, Denied, NotLicensed, NotProved, PoolUnav
 from licraft.offline.storage_directory import has_interrupted_operations, has_offline_seats
 from licraft.schema.checkouts import CheckoutRequest
 
-_NO_SERVER = "no license server is configured; "
 RECOVERY_RETRY_S = 60.0
 """The delay between attempts to complete interrupted offline operations."""
 _SERVICE_RETRY_S = 5.0
-_RECONNECT_S = 62.0
-"""A machine may need a minute for its network after it wakes. That includes a try at its end."""
-_ASLEEP_S = 30.0
-"""If one attempt and its pause take longer, the machine has slept again."""
 
 if TYPE_CHECKING:
     from licraft.client.local.offline import OfflineSeatManager
@@ -233,7 +228,8 @@ class AsyncOfflineMethods(AsyncAdminMethods):
             error.args = ("; ".join([str(error), *faults]),)
             return error
         is_down = self._get_offline_seat_manager().activations.is_awaiting_service(features)
-        detail = "; ".join(faults) or str(error).removeprefix(_NO_SERVER) or str(error)
+        reason = str(error).removeprefix(self._describe_missing_servers()).removeprefix("; ")
+        detail = "; ".join(faults) or reason or str(error)
         return NotLicensed(detail, "not_licensed", "service_unavailable" if is_down else "")
 
     async def _reacquire_activation(
@@ -249,13 +245,12 @@ class AsyncOfflineMethods(AsyncAdminMethods):
         from licraft.client.local.activations import ignore_rate_limit
 
         activations = self._get_offline_seat_manager().activations
-        now = self._clock()
-        grace_ends_at = now + request.wait
-        has_slept = now > expired.valid_until + _SERVICE_RETRY_S
-        reconnects_until = now + _RECONNECT_S * has_slept
-        while (tried_at := now) < reconnects_until or now + _SERVICE_RETRY_S < grace_ends_at:
+        is_reconnecting = partial(self._checkout_manager.is_reconnecting, expired)
+        grace_ends_at = self._clock() + request.wait
+        while is_reconnecting() or self._clock() + _SERVICE_RETRY_S < grace_ends_at:
+            tried_at = self._clock()
             try:
-                with ignore_rate_limit(now < reconnects_until):
+                with ignore_rate_limit(is_reconnecting()):
                     return await check_out(replace(request, wait=0.0))
             except ClientError:
                 if not activations.is_awaiting_service([request.feature]):
@@ -264,8 +259,6 @@ class AsyncOfflineMethods(AsyncAdminMethods):
                     raise
             # After a request that hung, there has been a pause already.
             await asyncio.sleep(max(0.0, tried_at + _SERVICE_RETRY_S - self._clock()))
-            if (now := self._clock()) > tried_at + _ASLEEP_S:
-                reconnects_until = now + _RECONNECT_S
         return await check_out(replace(request, wait=max(0.0, grace_ends_at - self._clock())))
 
     async def _check_out_saved_or_online(self, request: Wish) -> list[HeldCheckout]:
@@ -322,13 +315,18 @@ class AsyncOfflineMethods(AsyncAdminMethods):
     async def _check_out_online(self, request: Wish, reason: str) -> list[HeldCheckout]:
         """Check out seats from a server. `reason` explains why the offline seats were unusable."""
         if not self._server_selector.configured_urls:
-            reason = "; ".join(filter(None, (*self._pools.problems, reason)))
-            raise PoolUnavailable(_NO_SERVER + reason, "unreachable")
+            detail = "; ".join(filter(None, (self._describe_missing_servers(), reason)))
+            raise PoolUnavailable(detail, "unreachable")
         try:
             return await self._router.check_out(request)
         except PoolUnavailable as error:
             detail = f"{error}; {reason}" if reason else str(error)
             raise PoolUnavailable(detail, error.code, error.cause) from None
+
+    def _describe_missing_servers(self) -> str:
+        """Return what the user must do about a client without servers."""
+        setup = describe_setup(has_vendor_key=self._verifier is not None)
+        return f"no license server is configured: {'; '.join(self._pools.problems) or setup}"
 
 
 class OfflineMethods(AdminMethods):

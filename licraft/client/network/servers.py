@@ -80,13 +80,18 @@ def resolve_urls_and_token(
         urls = os.environ.get("LICRAFT_SERVERS", "").strip()
         token = os.environ.get("LICRAFT_TOKEN") if token is None else token
         if not (urls or has_vendor_key or has_offline_seats()):
-            text = f"no server specified: {describe_installation(license_directories()[0])}"
-            if os.environ.get("LICRAFT_LICENSE"):
-                text += ". LICRAFT_LICENSE is used only by a program that passes `vendor_key`"
-            raise InvalidRequest(text)
+            raise InvalidRequest(f"no server specified: {describe_setup(has_vendor_key=False)}")
     if not urls and (has_vendor_key or has_offline_seats()):
         return (), token
     return normalize_server_urls(urls), token
+
+
+def describe_setup(*, has_vendor_key: bool) -> str:
+    """Return the advice for the user of a client that has no servers."""
+    text = describe_installation(license_directories()[0])
+    if os.environ.get("LICRAFT_LICENSE") and not has_vendor_key:
+        text += ". LICRAFT_LICENSE is used only by a program that passes `vendor_key`"
+    return text
 
 
 def resolve_ca(verify: Verify) -> Verify:

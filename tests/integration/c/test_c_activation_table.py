@@ -20,7 +20,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import pytest
 from integration.helpers import c_event_driver as c
-from integration.helpers.c_programs import MEMORY, NO_CURL, SOURCES, THREADS, build_once
+from integration.helpers.c_programs import MEMORY, NO_CURL, SHIFTED, THREADS, build_once
 from support.polling import wait_for
 from support.real.activation import ActivationVendor
 from support.runner.dates import today
@@ -42,10 +42,6 @@ KEYS = ["lifetime", "subscription", "lapsed", "canceled", "two keys"]
 UNPAID = {"lapsed": "key expired on", "canceled": "canceled"}
 """The cause that the error names for each key that does not work."""
 DOWN = "the activation service is not available"
-SHIFTED = (
-    str(SOURCES / "tests/shifted.c"),
-    "-Wl,--wrap=clock_gettime,--wrap=gettimeofday,--wrap=gethostname",
-)
 
 
 def day(number):
@@ -91,8 +87,8 @@ class Customer:
         self.program, self.offline, self.clocks = program, home / "offline", home / "clocks"
         self.service, self.renewals, self.environ = "up", [], {}
         self.launcher = []
-        self.now_s = self.clock_error_s = 0
-        self.clocks.write_bytes(bytes(16))
+        self.now_s = self.awake_s = self.clock_error_s = 0
+        self.clocks.write_bytes(bytes(32))
         server = stack.enter_context(ThreadingHTTPServer(("127.0.0.1", 0), Handler))
         server.customer = self
         threading.Thread(target=server.serve_forever, args=[0.01]).start()
@@ -103,7 +99,9 @@ class Customer:
     def wait(self, days=0.0, seconds=0):
         self.now_s += int(days * DAY_S) + seconds
         with self.clocks.open("r+b") as file:
-            file.write(struct.pack("qq", self.now_s + self.clock_error_s, self.now_s))
+            file.write(
+                struct.pack("qqq", self.now_s + self.clock_error_s, self.now_s, self.awake_s)
+            )
 
     def set_clock(self, days):
         self.clock_error_s = days * DAY_S
@@ -135,12 +133,13 @@ class Customer:
             program.process.send_signal(signal.SIGCONT)
 
     def stay_awake(self, program):
-        """Let time pass until the seat is lost, in steps that are too short for a sleep."""
+        """Let time pass without a sleep, until the seat is lost."""
         for _ in range(20):
             report = program.held(wait_ms=1200)
             assert not report.held
             if report.code:
                 return report
+            self.awake_s += 12
             self.wait(seconds=12)
         raise AssertionError("the seat is still paused")
 

@@ -387,7 +387,9 @@ def test_response_read_after_a_sleep_is_timed_from_its_request(pool, clock):
         assert seat.token != old
 
 
-def test_an_async_program_sees_the_same_states(pool, clock):
+def test_an_async_program_sees_the_same_states(pool, clock, monkeypatch):
+    monkeypatch.setattr("licraft.client.checkouts.absence.RECONNECT_S", 0.1)  # A jump is a sleep.
+
     async def live():
         lost = asyncio.Event()
         async with AsyncClient(pool.urls, clock=clock) as client:

@@ -103,20 +103,6 @@ def test_seat_is_lost_if_none_is_free_after_a_sleep(pool, clock):
         assert not seat.valid
 
 
-def test_without_grace_each_server_is_tried_once_after_a_sleep(pool, clock):
-    lost = []
-    with Client(pool.urls, clock=clock) as client:
-        seat = client.checkout("cad", on_lost=lost.append)
-        for server in pool.members:
-            server.always[GRANT] = problem(503, "no_quorum")
-        before = [len(server.calls(GRANT)) for server in pool.members]
-        clock.advance(600)
-        wait_for(lambda: lost)
-        after = [len(server.calls(GRANT)) for server in pool.members]
-        assert [b - a for a, b in zip(before, after, strict=True)] == [1, 1, 1]
-        assert "this machine slept for 10 min" in seat.lost_detail
-
-
 def reject_all_requests(pool: FakePool, code: str = "no_quorum", status: int = 503):
     """Make every server reject checkouts and heartbeats from now on."""
     for server in pool.members:

@@ -6,6 +6,7 @@ import os
 import subprocess
 import sys
 import threading
+import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, suppress
 from functools import partial
@@ -42,7 +43,7 @@ class Relay(ThreadingHTTPServer):
         super().__init__(("127.0.0.1", 0), RelayedRequest)
         self.pool, self.url = pool, f"http://127.0.0.1:{self.server_port}"
         self.fate = "confirmed"
-        self.exchanges = 0
+        self.exchanges = self.checkins = 0
         threading.Thread(target=self.serve_forever, args=[0.05], daemon=True).start()
 
     def close(self):
@@ -56,6 +57,7 @@ class RelayedRequest(BaseHTTPRequestHandler):
         body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
         fate = relay.fate if self.path == "/v1/checkins" else "confirmed"
         relay.exchanges += b"instead_of" in body
+        relay.checkins += self.path == "/v1/checkins"
         if ARRIVES[fate]:
             with closing(HTTPConnection(real.removeprefix("http://"))) as server:
                 server.request(self.command, self.path, body, dict(self.headers))
@@ -282,6 +284,37 @@ def test_seat_is_recovered_unless_it_was_returned(office, then):
         then(office, fate)
         office.running.close()
         assert (office.pool.holders("alpha"), office.records()) == ([], [])
+
+
+@pytest.mark.parametrize("kind", [SyncApplication, CApplication])
+@pytest.mark.parametrize("fate", ["lost request", "lost response"])
+def test_denied_jobs_do_not_each_repeat_an_old_checkin(office, fate, commands):
+    def count_checkins_of_denied_jobs():
+        office.relay.checkins = 0
+        for job in (office.start(), *others):
+            assert not job.check_out()
+        return office.relay.checkins
+
+    url, token = office.relay.url, office.pool.client
+    others = [
+        office.running.enter_context(closing(kind(url, token, commands)))
+        for kind in (SyncApplication, CApplication)
+    ]
+    office.leave_seat(fate)
+    office.edit_record(exchange_until=0)
+    colleague = Client([office.pool.urls["alpha"]], token, clock=time.monotonic)  # Keeps no record
+    with ThreadPoolExecutor() as threads, colleague:
+        waiting = threads.submit(colleague.checkout, "cad", wait=30)
+        wait_for(lambda: waiting.done() or colleague.queue().waiting)
+        assert count_checkins_of_denied_jobs() == 1
+        # The pool does not know a seat that is already back, but its server might be down.
+        assert len(office.records()) == ARRIVES[fate]
+        office.edit_record(checked_in=int(time.time()) - 20)
+        assert count_checkins_of_denied_jobs() == ARRIVES[fate]
+        waiting.result().checkin()
+    assert office.start().check_out()
+    office.running.close()
+    assert office.records() == []
 
 
 @pytest.mark.parametrize("kind", [SyncApplication, CApplication])

@@ -24,6 +24,10 @@ MEMORY = "-fsanitize=address,undefined", "-fno-sanitize-recover=all"
 THREADS = ("-fsanitize=thread",)
 LOAD_CURL_AT_RUNTIME = "-DLICRAFT_LOAD_CURL"
 NO_CURL = "-DLICRAFT_NO_CURL"
+SHIFTED = (
+    str(SOURCES / "tests/shifted.c"),
+    "-Wl,--wrap=clock_gettime,--wrap=gettimeofday,--wrap=gethostname,--wrap=getaddrinfo",
+)
 CAPTURE_TEXT: dict[str, Any] = {"capture_output": True, "text": True}
 SLICE_S = 1.0
 """How long a request waits in a server's queue in these tests before the client resends it."""

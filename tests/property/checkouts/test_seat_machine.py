@@ -565,7 +565,7 @@ async def _does_not_disown(self: CheckoutRequester, url: str, sent_request: obje
     """A grant whose response was lost is never checked in."""
 
 
-async def _does_not_give_back(self: CheckoutManager, tokens: list[str], owner_url: str) -> bool:
+async def _does_not_give_back(self: CheckoutManager, tokens: list[str], owner_url: str) -> object:
     """A checkin is reported as done, but never sent."""
     return True
 
@@ -594,9 +594,7 @@ MUTANTS = [
         "the token of new seats is not taken",
         {(HeldCheckout, "replace_with"): _replaces_without_new_token},
     ),
-    Mutant(
-        "what came too late is kept", {(CheckoutManager, "_check_in_batch"): _does_not_give_back}
-    ),
+    Mutant("what came too late is kept", {(CheckoutManager, "send_checkin"): _does_not_give_back}),
     Mutant("nobody is told of a loss", {(CheckoutManager, "_report_loss"): _does_not_report}),
     Mutant(
         "what one server denies is not asked of another",

@@ -59,7 +59,7 @@ class WholePool(InProcessPool):
     def client(self, **arguments):
         """A client on the event loop of the pool."""
         with patch("licraft.client.async_client.Transport", lambda *_: self.line):
-            return AsyncClient(self.urls, clock=self.now, **arguments)
+            return AsyncClient(self.urls, clock=self.line.now, **arguments)
 
     def client_with_thread(self, loop, **arguments):
         """A `Client` in whose thread the servers live, too: `loop` is an `OwnLoop`."""
@@ -102,10 +102,16 @@ class Line:
         """For how long the first server keeps its answers back."""
         self.way_s = 0.002
         """How long the way takes from a client to a server."""
+        self.slept_s = 0.0
+        """For how long the clients' machine has slept, which the event loop does not notice."""
+
+    def now(self):
+        """The clients' clock."""
+        return self._pool.now() + self.slept_s
 
     async def request(self, method, url, path, content=None, *, read_timeout_s, gate=None, **_):
         loop = asyncio.get_running_loop()
-        sent_at = loop.time()
+        sent_at = loop.time() + self.slept_s
         await asyncio.sleep(self.way_s)
         if self.cut or self._name(url) not in self._pool.running:
             return NoResponse(url, sent_at, "cannot connect", may_have_arrived=False)

@@ -6,7 +6,6 @@ import shutil
 import stat
 import subprocess
 import sys
-from pathlib import Path
 
 import msgspec
 import pytest
@@ -177,7 +176,7 @@ def failing(number: int):
 def test_failed_file_creation_reports_the_os_error(files, monkeypatch, number):
     """Otherwise an application would wrongly report that the seats are in use."""
     seat = files.read("k3m97qpx")
-    monkeypatch.setattr(Path, "open", failing(number))
+    monkeypatch.setattr("licraft.offline.saved_seats._open_lock", failing(number))
     with pytest.raises(InvalidRequest, match=os.strerror(number)):
         files.places(seat, 1)
 
@@ -185,11 +184,9 @@ def test_failed_file_creation_reports_the_os_error(files, monkeypatch, number):
 def test_seats_are_counted_in_a_read_only_directory(files, monkeypatch):
     seat = files.keep(files.read("k3m97qpx"))
     outside = files.places(seat, 1)
-    open_file = Path.open
     monkeypatch.setattr(
-        Path,
-        "open",
-        lambda path, mode: open_file(path, mode) if mode == "rb" else failing(errno.EROFS)(),
+        "licraft.offline.saved_seats._open_lock",
+        lambda path, mode: path.open(mode) if mode == "rb" else failing(errno.EROFS)(),
     )
     inside = files.places(seat, 1)
     assert inside is not None
@@ -210,8 +207,9 @@ def test_directory_without_lock_support_is_reported(files, monkeypatch):
 
 def test_seats_are_checked_in_although_the_disk_is_full(files, monkeypatch):
     seat = files.look("k3m97qpx").saved
-    monkeypatch.setattr("builtins.open", failing(errno.ENOSPC))
-    files.give_up(seat)
+    with monkeypatch.context() as patch:
+        patch.setattr("builtins.open", failing(errno.ENOSPC))
+        files.give_up(seat)
     assert files.all() == []
     assert [each.ticket for each in files.returned()] == [seat.ticket]
 

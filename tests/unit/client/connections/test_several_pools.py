@@ -22,7 +22,7 @@ async def two_pools():
         install(PoolConnection("a", tuple(first.urls)))
         install(PoolConnection("b", tuple(second.urls)))
         with patch("licraft.client.async_client.Transport", lambda *a: lines[a[-2].content.pool]):
-            client = AsyncClient(clock=first.now)
+            client = AsyncClient(clock=first.line.now)
         with new_machine():
             async with client:
                 yield first, second, client
@@ -46,6 +46,22 @@ async def test_a_full_feature_is_final_and_an_unknown_one_names_all_files():
             await client.checkout("cad")
         with pytest.raises(UnknownFeature, match=r"a\.licraft.*b\.licraft"):
             await client.checkout("paint", wait=3600)
+
+
+async def test_an_offline_seat_that_ends_during_a_sleep_waits_for_any_pool():
+    async with two_pools() as (first, second, client):
+        await client.take_offline("sim", days=1)
+        async with client.checkout("sim") as seat:
+            await asyncio.sleep(2)
+            assert seat.offline
+            first.line.cut = second.line.cut = True
+            await second.install({"cad": 4, "sim": 2})
+            first.line.slept_s = second.line.slept_s = 2 * 86400
+            await asyncio.sleep(50)
+            assert (seat.valid, seat.lost) == (False, False)
+            first.line.cut = second.line.cut = False
+            await asyncio.sleep(6)
+            assert (seat.valid, seat.server) == (True, "two")
 
 
 async def test_an_unreachable_pool_does_not_use_up_the_wait():
