@@ -92,6 +92,9 @@ TARGETS = {
 
 
 class Driver:
+    confirms_losses = True
+    """Whether programs check in after `lost`. Those of release 1.2 do not."""
+
     def __init__(self, pool):
         self.pool, self.hour = pool, v.START_HOUR
         self.pools = {v.PARENT: pool}
@@ -526,9 +529,10 @@ class Driver:
                 session.server = result.server
             await pool.advance(0.25)
         if result.status == "lost":
-            if result.code != "not_licensed":  # Those are left to time out, as older clients do.
+            is_confirmed = self.confirms_losses and result.code != "not_licensed"
+            if is_confirmed:
                 await self._call(pool.server(name).checkin(CheckinRequest([checkout.token])))
-            self.events.append(v.Lost(request.id, checkout.feature, result.code))
+            self.events.append(v.Lost(request.id, checkout.feature, result.code, is_confirmed))
             session.checkouts.remove(checkout)
             session.status = "running" if session.checkouts else "ended"
             return

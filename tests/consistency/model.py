@@ -452,8 +452,9 @@ def _accept(state, event, end_s, were_blocked):
         return [_merge_seats(state, holding, holder, event.into, end_s)]
     reasons = [code for code, _ in _list_losses(state, holding, holder)]
     require(event.code in reasons, f"lost its seat with {event.code}", holding)
-    if event.code == "not_licensed":  # The seat is not renewed, and times out.
-        timeout = Timer(state.now_s, end_s + TTL_S + SLACK_S)
+    if not event.is_confirmed:  # The seat is not renewed, and times out (policy-enforcement.rst).
+        kept_s = 15 if event.code in ("idle", "time_limit") else 0
+        timeout = Timer(state.now_s + kept_s, end_s + TTL_S + SLACK_S)
         return [_update_holders(state, holding, [holder], timeout=timeout)]
     return [_leave(state, holding, holder, end_s)]
 

@@ -302,6 +302,18 @@ async def test_a_renewal_right_after_a_new_policy_obeys_its_lowest_limit(limits)
         assert denial.code == "limit_reached"
 
 
+def test_a_seat_whose_loss_is_not_confirmed_times_out(monkeypatch):
+    monkeypatch.setattr(Driver, "confirms_losses", False)
+    operations = (
+        install(Code("a", "cad", 1)),
+        v.InstallPolicy(0, (v.Rule("idle", "cad", time_s=3600),)),
+        v.Checkout(0, "idle", ANN, {"cad": 1}),
+        v.Checkout(1, "next", BOB, {"cad": 1}, waits=True),
+        v.GoIdle(0, "idle"),
+    )
+    Run(Configuration(0, 3, operations)).play()
+
+
 async def play(driver, *operations):
     for operation in operations:
         await driver.perform(operation)

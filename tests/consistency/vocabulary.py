@@ -441,6 +441,7 @@ class Lost(Terse):
     id: str
     feature: str
     code: str
+    is_confirmed: bool
 
 
 @value
