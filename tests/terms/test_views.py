@@ -117,3 +117,27 @@ async def test_a_parent_counts_only_the_idle_seats_of_the_edition_at_a_site():
         await w.leave(bob)
         assert await w.take(Need("basic"), "cy")
         assert await is_pro_free()
+
+
+async def test_a_job_step_and_its_booked_seat_block_one_seat_after_a_license_change():
+    async with open_world("pool") as w:
+        await w.install((Code(3, "basic", 2),))
+        step = await w.take(Need("basic"), job=(job := await w.book(1)))
+        await w.install((Code(3), Code(3, "pro", 2)))
+        views = w.pool.server("hq").admin.views
+        for _ in range(2):  # The second step starts under the new license.
+            feature = views.get_feature("cad")
+            kept = OfflineAndReservedSeats([], {}, [])
+            held = {
+                "cad": (await w.pool.server("hq").authorizations(None, None, None)).authorizations
+            }
+            facts = views.pool_status(), views.get_license(), [feature], held, frozenset(), [], kept
+            report = "\n".join(next(LmstatSnapshot(*facts).feature_sections()).format_lines())
+            assert "Total of 1 license in use" in report
+            assert (feature.counts.taken, feature.counts.available) == (1, 5)
+            assert await w.take(Need(), "", count=5)
+            await w._leave_all([w.uses[-1], step])
+            await w.pool.advance(2)
+            step = await w.take(Need("pro"), job=job)
+            assert step
+            await w.pool.advance(2)

@@ -49,6 +49,7 @@ from licraft.core.rules.pool_held_seats import (
     shrink_held_seats,
     would_exceed_pool_held_limits,
 )
+from licraft.core.rules.quota import count_steps
 from licraft.core.rules.registry import rule_for
 from licraft.core.seats.pool_held_seats import (
     MAX_POOL_HELD,
@@ -226,7 +227,8 @@ def lend_booked_seats(state: PoolState, command: LendBooked, events: list[Event]
     job = job_of_checkout(command.id)
     name = requested_feature(command.feature, command.product)
     claim = command.claim if state.version >= admission.SINCE else None
-    holding = state.pool_held.get(claim.instead_of if claim else booked_seats_id(job, name))
+    part = claim.instead_of if claim else booked_seats_id(job, name)
+    holding = state.pool_held.get(part)
     booking = state.bookings.get(job)
     server = state.servers.get(command.server)
     seats = state.table.features.get(command.feature)
@@ -248,6 +250,7 @@ def lend_booked_seats(state: PoolState, command: LendBooked, events: list[Event]
         return outcome
     seats.move_from_pool_held(command.count, server.name)
     holding.lent[command.id] = step
+    count_steps(state, part)
     _redirect_step_tokens(state, command.id, server)
     record_checkout_move(state, command.id, None, server)
     events += (

@@ -156,8 +156,9 @@ def restore_backup_part(
             features[holding.feature].pool_held += holding.count
             changed[holding.feature] = None
         if (claim := part.quotas.claims.get(id)) is not None and not claim.group:
-            # The lists of named users count their downgrades from 0 again.
-            state.quotas.add_claim(id, replace(claim.without_keys(), servers=("",), downgrades=0))
+            # The lists of named users count their downgrades from 0 again, and no step runs.
+            claim = replace(claim.without_keys(), servers=("",), downgrades=0, in_steps=0)
+            state.quotas.add_claim(id, claim)
     state.bookings |= {
         job: _copy_booking_with_new_index(state, booking) for job, booking in part.bookings.items()
     }
