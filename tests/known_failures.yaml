@@ -50,10 +50,6 @@ consistency:
     class: denial
     fault: An offline seat is not extended after its code was sold again with another option, while all its seats were held.
     error: renewal denied for no reason
-  - seed: 20270104615
-    class: denial
-    fault: A held unit blocks a seat of two named-user codes, between which its options were split. The API shows that.
-    error: wrong available or held for the queue in the API
   - seed: 20270108785
     class: denial
     fault: Holders of a replaced code block both the code with their edition and the code with their version, which a proof needs.

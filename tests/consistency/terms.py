@@ -129,14 +129,24 @@ def may_run_alike(codes, others):
 
 
 def list_heirs(holding, before, codes):
-    """A seat whose options are withdrawn counts toward the renewal that names its code, or any."""
+    """A seat counts toward the renewal that names its code, or any if its options are withdrawn."""
     own = holding.heirs | {code.application_options for code in holding.codes}
     gone = own - {code.application_options for code in codes}
     heirs = set(holding.heirs)
     for old in (code for code in before if code.application_options in gone):
         named = [code for code in codes if old.id in code.replaces]
         heirs |= {code.application_options for code in named or codes}
-    return frozenset(heirs)
+    ids = {old.id for old in (*holding.codes, *holding.replaced)}
+    ids |= {old.id for old in before if old.application_options in holding.heirs}
+    named = {code.application_options for code in codes if ids.intersection(code.replaces)}
+    return frozenset(heirs | named - own)
+
+
+def _may_be_carried(state, holding):
+    """A renewal carries a code's holders even if a neighbor has its options (license-terms.rst)."""
+    codes = state.seat_codes(holding.claim.counted)
+    has_twin = sum(may_run_alike([each], holding.codes) for each in holding.neighbors) > 1
+    return has_twin and any(code.application_options in holding.heirs for code in codes)
 
 
 def check_terms(state, after, route):
@@ -267,7 +277,7 @@ def _count_with_option(state, counted, name, given):
             for old in each.codes
             if not _spares_neighbors(state, each, old, name, still_named)
         }
-        is_renewed = any(
+        is_renewed = _may_be_carried(state, each) or any(
             _is_option_renewed(state, each, old, name)
             or _spares_neighbors(state, each, old, name, each.replaced)
             for old in each.codes
@@ -316,7 +326,7 @@ def claims_on_codes(state, new):
     def loosen(holding):
         claim = replace(holding.claim, is_shared=False, offline_hours=0)
         heirs = [[c.version for c in codes if may_run_alike([c], [old])] for old in holding.codes]
-        if not all(heirs):
+        if not all(heirs) or _may_be_carried(state, holding):
             claim, heirs = replace(claim, edition="", support=""), [[0]]
         if not (new.prover or holding.codes <= set(codes)):
             claim = replace(claim, prover="")

@@ -104,7 +104,7 @@ TERM_MUTANTS = [
 ]
 
 
-def count_only_licensed_terms(feature, licensed, held, editions):
+def count_only_licensed_terms(feature, licensed, held, editions, wanted=()):
     return {key: max(0, seats - held.get(key, 0)) for key, seats in licensed}
 
 

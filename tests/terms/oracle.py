@@ -190,10 +190,16 @@ def _list_renewals(codes, history, use, limit):
     return found
 
 
+def _names(code, old):
+    """Replacement is transitive (license-terms.rst)."""
+    named = code.replaces
+    return bool(named) and (named.options == old.options or _names(named, old))
+
+
 def _renews(code, old, history, before):
     """A renewal names the old code, or keeps one of its options and has gained seats since."""
     alike = [[each for each in codes if each.options == code.options] for codes in history]
-    if any(each.replaces and each.replaces.options == old.options for each in alike[-1]):
+    if any(_names(each, old) for each in alike[-1]):
         return True
     seats = [sum(each.count for each in codes) for codes in alike[history.index(before) :]]
     return bool(code.options & old.options) and any(a < b for a, b in pairwise(seats))

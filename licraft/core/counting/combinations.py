@@ -10,21 +10,23 @@ the codes of one vendor key. It applies to checkouts, offline seats, the leases 
 places. `docs/internals/claims.rst` has examples, and `tests/terms/oracle.py` checks it.
 
 There is one exception. If a renewal has dropped an option that only older codes still sell, those
-codes keep their seats, provided that the old holder has a seat of the renewal.
+codes keep their seats, provided that the old holder has a seat of the renewal
+(`core.licenses.renewals`).
 """
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from functools import cached_property, lru_cache
-from itertools import accumulate
+from itertools import accumulate, product
 from typing import NamedTuple
 
 from licraft.core.counting.proposed_claim import ProposedClaim
 from licraft.core.licenses.editions import Editions, EditionsKey
 from licraft.core.licenses.license import UNCOUNTED_SEATS
 from licraft.core.licenses.license_terms import SeatsByTerms, parse_terms
+from licraft.core.licenses.renewals import Renewals, count_carried, find_renewals
 from licraft.core.licenses.running_terms import ANY_OPTIONS, Holder, RunningTerms, SeatsByHolder
 from licraft.core.product_version import SeatsByVersion, count_too_old_versions
 from licraft.core.product_version import version_coverage_sort_key as reach
@@ -91,12 +93,23 @@ def list_displaced(sold: SeatsByTerms, holders: Mapping[Holder, int]) -> list[Ho
 
 
 class CombinationRoom:
-    """The room that `holders` leave in each combination of the terms that are `sold`."""
+    """The room that `holders` leave in each combination of the terms that are `sold`.
+
+    `held` has their seats by terms, which tell a renewed code's holders from others with the same
+    options. Without it, only those are carried for whom the other codes have no seat.
+    """
 
     def __init__(
-        self, feature: str, sold: SeatsByTerms, holders: Mapping[Holder, int], editions: Editions
+        self,
+        feature: str,
+        sold: SeatsByTerms,
+        holders: Mapping[Holder, int],
+        editions: Editions,
+        held: Mapping[str, int] | None = None,
     ) -> None:
         self._feature = feature
+        self._terms = sold
+        self._held = held
         self._sold = _index_seats(sold)
         self._editions = editions
         self._holders = holders
@@ -105,7 +118,7 @@ class CombinationRoom:
         self._added: list[tuple[_Options, int, int]] = []
         self._rooms: dict[tuple[_Options, bool], list[int]] = {}
         self._options: dict[str, _Options] = {ANY_OPTIONS: self._on_sale}
-        self._renewals: dict[str, tuple[_Options, list[str]]] = {}
+        self._renewals: dict[str, Renewals] = {}
         self._combinations: dict[tuple[Holder, ...], set[Combinations]] = {}
 
     def count(self, wanted: Holder, own: Iterable[Holder] = ()) -> int:
@@ -158,9 +171,9 @@ class CombinationRoom:
     def count_missing_terms(self, holder: Holder, seat: RunningTerms) -> int:
         """Return for how many options and versions a holder still counts if it has this seat."""
         (has, newest), *runs = self._list_runs((seat, *holder))
-        changed, renewals = self._find_renewals(seat.options)
-        if renewals and any(each.options != seat.options for each in holder):
-            has -= changed  # The exception may apply to the seat, but not to this holder.
+        if any(each.options != seat.options for each in holder):
+            # The exception may apply to the seat, but not to this holder.
+            has = has.difference(*self._find_renewals(seat.options).values())
         missing = frozenset[str]().union(*(options for options, _ in runs)) - has
         return len(missing) + max([newest, *(position for _, position in runs)]) - newest
 
@@ -208,6 +221,7 @@ class CombinationRoom:
         free = Counter({digest: seats.total() for digest, seats in self._sold.by_options.items()})
         for holder, count in self._holders.items():
             free.subtract({each.options: count for each in holder})
+        carried = self._carry_holders(free)
         found = []
         for holder, count in self._holders.items():
             runs, is_displaced = self._list_runs(holder), holder in self._displaced
@@ -218,12 +232,14 @@ class CombinationRoom:
                     free[seat] += unseated
                     count -= unseated
                     found.append((whole, unseated, True))
-            changed, renewals = self._find_renewals(seat)
-            for renewal in renewals:  # Its code is gone, but it has not moved yet.
-                if (seated := min(count, free[renewal])) > 0:
-                    free[renewal] -= seated
+            is_gone = seat not in self._sold.by_options
+            for renewal, dropped in self._find_renewals(seat).items():  # It has not moved yet.
+                if (
+                    seated := min(count, free[renewal] if is_gone else carried[holder, renewal])
+                ) > 0:
+                    free[renewal] -= seated if is_gone else 0
                     count -= seated
-                    found.append(([(runs[0][0] - changed, runs[0][1]), *runs[1:]], seated, True))
+                    found.append(([(runs[0][0] - dropped, runs[0][1]), *runs[1:]], seated, True))
             found.append((runs, count, is_displaced))
         return found
 
@@ -235,41 +251,57 @@ class CombinationRoom:
         runs = []
         for terms in holder:
             options = self._options_of(terms.options)
-            changed, renewals = self._find_renewals(terms.options)
-            if has_seat and holder[0].options in renewals:
-                options -= changed
+            if has_seat:
+                options -= self._find_renewals(terms.options).get(holder[0].options, frozenset())
             runs.append((options, self._sold.find_position(terms.version)))
         return runs
 
-    def _find_renewals(self, old: str) -> tuple[_Options, list[str]]:
+    def _find_renewals(self, old: str) -> Renewals:
         if old not in self._renewals:
-            self._renewals[old] = self._search_renewals(old)
+            sold = self._sold.by_options
+            self._renewals[old] = find_renewals(self._feature, old, sold, self._editions)
         return self._renewals[old]
 
-    def _search_renewals(self, old: str) -> tuple[_Options, list[str]]:
-        """Return the options of a code that is gone which only older codes sell, and its renewals.
+    def _carry_holders(self, free: Counter[str]) -> Counter[tuple[Holder, str]]:
+        """Give seats of their renewals to the holders whose options other codes still have.
 
-        A renewal says which code it replaces, or else is a newer code with one of its options.
+        Return those seats by the holder and the options of its renewal, and update `free`.
         """
-        sold, history = self._sold.by_options, self._editions.history
-        if old in sold:
-            return frozenset(), []
-        options = self._options_of(old)
-        new = [each for each in sold if not history.was_sold_beside(self._feature, old, each)]
-        changed = options.difference(*map(self._editions.of, new))
-        for before, after in history.list_replacements_since(self._feature, old) if changed else ():
-            # The options that an upgrade adds count as newly sold.
-            changed -= self._options_of(after) - self._options_of(before)
-        if not changed:
-            return changed, []
-        # A code that differs from an older one only in its server options continues that one.
-        older = {self._editions.of(each) for each in sold if each not in new}
-        alike = [
-            each
-            for each in new
-            if (its := self._editions.of(each)) not in older and not options.isdisjoint(its)
+        carried = Counter[tuple[Holder, str]]()
+        seats = dict.fromkeys(holder[0].options for holder in self._holders)
+        renewed = [
+            old for old in seats if old in self._sold.by_options and self._find_renewals(old)
         ]
-        return changed, history.list_named_renewals(self._feature, old, sold) or alike
+        if not renewed:
+            return carried
+        sold = dict(self._terms)
+        held = sold if self._held is None else self._held
+        most = Counter[tuple[str, str]]()
+        for (old, new), count in count_carried(self._feature, sold, held, self._editions).items():
+            most[parse_terms(old).options, parse_terms(new).options] += count
+        kept = _index_seats(tuple((key, min(n, held.get(key, 0))) for key, n in self._terms))
+        left = {h: n for old in renewed for h, n in self._list_surplus(old, kept.by_options[old])}
+        for _, holder in product(renewed, reversed(left)):  # One can make room for another.
+            old = holder[0].options
+            for new in self._find_renewals(old):
+                allowed = left[holder] if self._held is None else most[old, new]
+                if (count := min(left[holder], allowed, free[new])) > 0:
+                    carried[holder, new] += count
+                    free.update({old: count, new: -count})
+                    most[old, new] -= count
+                    left[holder] -= count
+        return carried
+
+    def _list_surplus(self, options: str, kept: Counter[int]) -> Iterator[tuple[Holder, int]]:
+        """Yield the holders of some options that cannot be on the `kept` seats, newest first."""
+        own = (each for each in self._holders if each[0].options == options)
+        positions = {holder: self._sold.find_position(holder[0].version) for holder in own}
+        taken = 0
+        for holder in sorted(positions, key=positions.__getitem__, reverse=True):
+            room = sum(count for at, count in kept.items() if at >= positions[holder]) - taken
+            staying = min(room, self._holders[holder])
+            taken += staying
+            yield holder, self._holders[holder] - staying
 
 
 # The rule for claims
@@ -302,12 +334,13 @@ def has_room_for_proof(
     """
     holders = other_claims.holders.get(claim.feature, {})
     rivals = select_proved(holders, claim.signer, claim.foreign)
-    room = CombinationRoom(claim.feature, claim.provable, rivals, editions)
+    proved = other_claims.count_proved_terms(claim.feature, claim.foreign)
+    room = CombinationRoom(claim.feature, claim.provable, rivals, editions, proved)
     return all(room.count((RunningTerms(""), *holder)) >= n for holder, n in old.list_holders())
 
 
 class _Demand(NamedTuple):
-    """All that the rule reads of a `ProposedClaim`."""
+    """All that the rule reads of a `ProposedClaim`, and the other claims' seats by terms."""
 
     feature: str
     seats: int
@@ -318,6 +351,8 @@ class _Demand(NamedTuple):
     licensed: SeatsByTerms
     provable: SeatsByTerms
     foreign: SeatsByTerms
+    held: SeatsByTerms
+    proved: SeatsByTerms
 
 
 def limit_combinations(
@@ -343,6 +378,8 @@ def limit_combinations(
         claim.licensed,
         claim.provable,
         claim.foreign,
+        tuple(other_claims.terms.get(claim.feature, {}).items()),
+        tuple(other_claims.count_proved_terms(claim.feature, claim.foreign).items()),
     )
     holders = tuple(other_claims.holders.get(claim.feature, {}).items())
     own = old.list_holders() if old else ()
@@ -358,10 +395,13 @@ def _limit_combinations(
     editions_key: EditionsKey,
 ) -> list[tuple[str, int]]:
     holders, own, editions = dict(other_seats), dict(own_seats), editions_key.editions
-    rooms = [(CombinationRoom(claim.feature, claim.licensed, holders, editions), own)]
+    rooms = [
+        (CombinationRoom(claim.feature, claim.licensed, holders, editions, dict(claim.held)), own)
+    ]
     if claim.is_proved:
         rivals, proved = (select_proved(its, claim.signer, claim.foreign) for its in (holders, own))
-        rooms.append((CombinationRoom(claim.feature, claim.provable, rivals, editions), proved))
+        room = CombinationRoom(claim.feature, claim.provable, rivals, editions, dict(claim.proved))
+        rooms.append((room, proved))
 
     earlier = []
     if claim.succeeds and not own:  # A program that reacquires a seat still runs its old options.

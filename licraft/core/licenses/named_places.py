@@ -23,6 +23,7 @@ from licraft.core.licenses.named_users import (
     PlaceClass,
     PlaceRequest,
 )
+from licraft.core.licenses.renewals import find_renewals
 from licraft.core.product_version import version_coverage_sort_key as reach
 
 _NEW_USER = NamedUser(0)
@@ -126,6 +127,9 @@ def set_classes(
     used = {place.options for user in names.users.values() for place in user.used}
     find_heirs = partial(editions.list_heirs, feature) if feature else editions.list_closest
     closest = {old: find_heirs(old, sold) for old in sorted(used.difference(sold))}
+    for old in sorted(used.intersection(sold)) if feature else ():
+        # One code with these options may have been renewed with others.
+        closest[old] = list(find_renewals(feature, old, sold, editions))
     before = {(each.options, each.version) for each in names.classes}
     names.classes = classes
     names.successors = {old: tuple(new) for old, new in closest.items() if new}
@@ -161,7 +165,8 @@ def _find_version_heir(
 
 def _remember_moves(names: NamedUserList, sold: Container[str], editions: Editions) -> None:
     """Keep users in the class that has succeeded their own, if their old options are sold again."""
-    revived = {old for old in names.successors if old in sold}
+    before = {each.options for each in names.classes}
+    revived = {old for old in names.successors if old in sold and old not in before}
     for name, user in names.users.items() if revived else ():
         held = [names.classes[each].options for each in user.classes]
         moves = {

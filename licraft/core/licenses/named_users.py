@@ -148,7 +148,7 @@ class NamedUserList:
     successors: dict[str, tuple[str, ...]] = field(
         default_factory=dict, metadata=added_in_version(6)
     )
-    """For options that users have used and no class has: the options that stand in for them."""
+    """For used options that no class has, or whose code was renewed: those that stand in."""
     version_heirs: dict[str, str] = field(default_factory=dict, metadata=added_in_version(7))
     """By `Place.key`: the other options under which a used place keeps its version."""
     keeps_proofs: bool = field(default=False, metadata=added_in_version(7))

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import hashlib
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from dataclasses import replace
 
 from licraft.core.command_outcomes import (
@@ -41,7 +41,13 @@ from licraft.core.licenses.license import (
 from licraft.core.licenses.license_terms import COUNTS_TERMS_SINCE, terms_of_code
 from licraft.core.licenses.licensed_prices import merge_price_codes
 from licraft.core.licenses.named_users import NAMED_USERS_SINCE
-from licraft.core.licenses.offer_history import REPLACES_SINCE, Offer, offer_key
+from licraft.core.licenses.offer_history import (
+    CARRIES_SINCE,
+    REPLACES_SINCE,
+    InstalledCode,
+    Offer,
+    offer_key,
+)
 from licraft.core.licenses.running_terms import COMBINATIONS_SINCE
 from licraft.core.log.commands import InstallLicense, ReportLicenseConflict
 from licraft.core.log.events import AllocationsChanged, Event, LicenseChanged
@@ -175,14 +181,27 @@ def _record_editions(state: PoolState) -> None:
         edition = editions.edition_of(code.program_options)
         current[terms_of_code(code).options] = edition
         current |= {price.key: edition for price in merge_price_codes([code])}
-    state.editions = state.editions.with_current(current, _list_offers(state))
-
-
-def _list_offers(state: PoolState) -> dict[str, Offer]:
-    """Return today's prices, and today's seats with application options."""
     statuses = license_code_statuses(
         state.license, state.pool, state.pool_day, state.pool_key, state.version
     )
+    known = state.editions
+    if state.version >= CARRIES_SINCE:
+        known = replace(known, history=known.history.with_codes(_list_codes(state, statuses)))
+    state.editions = known.with_current(current, _list_offers(state, statuses))
+
+
+def _list_codes(state: PoolState, statuses: list[CodeStatus]) -> Iterator[InstalledCode]:
+    """Yield the codes for seats with application options that are valid, or may have been."""
+    for code, status in zip(state.license.codes, statuses, strict=True):
+        is_valid = status is CodeStatus.VALID
+        has_started = is_valid or status in (CodeStatus.SUPERSEDED, CodeStatus.EXPIRED)
+        if has_started and code.price is None and editions.edition_of(code.program_options):
+            terms = terms_of_code(code).key
+            yield InstalledCode(code.feature, code.id, terms, code.replaces or (), is_valid)
+
+
+def _list_offers(state: PoolState, statuses: list[CodeStatus]) -> dict[str, Offer]:
+    """Return today's prices, and today's seats with application options."""
     seats: dict[str, list[LicenseCode]] = {}
     prices: dict[str, list[LicenseCode]] = {}
     for code, status in zip(state.license.codes, statuses, strict=True):

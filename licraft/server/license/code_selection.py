@@ -33,6 +33,7 @@ from licraft.core.licenses.license_terms import (
     signed_terms_key,
     terms_of_code,
 )
+from licraft.core.licenses.renewals import list_carriers
 from licraft.core.product_version import covers_version
 from licraft.core.seats.allocation_table import FeatureSeats
 from licraft.core.seats.quota import QuotaClaim
@@ -264,10 +265,20 @@ class CodeSelector:
             return fitting
         old = parse_terms(code_filter.succeeds)
         editions = self._replicated.state.editions
-        if successors := [group for group in fitting if editions.can_succeed(group.terms, old)]:
-            return tuple(sorted(successors, key=lambda group: group.terms.options != old.options))
         is_expired = old.expires < self._replicated.state.pool_day.isoformat()
-        if code_filter.vendors is not None and not is_expired:
+        keeps_edition = code_filter.vendors is not None and not is_expired
+        successors = [group for group in fitting if editions.can_succeed(group.terms, old)]
+        successors.sort(key=lambda group: group.terms.options != old.options)
+        by_key = {group.key: group for group in fitting}
+        sold = self._license_manager.terms.groups(feature)
+        carriers = list_carriers(feature, old.key, sold, editions)
+        if old.key not in sold and (own := [by_key[key] for key in carriers if key in by_key]):
+            if keeps_edition:  # It waits for its renewal, rather than take another order's seat.
+                return tuple(group for group in own if group in successors)
+            return (*own, *(group for group in successors if group not in own))
+        if successors:
+            return tuple(successors)
+        if keeps_edition:
             return ()  # The client could keep its old code while counted under another.
         heirs = editions.list_heirs(feature, old.options, (each.terms.options for each in fitting))
         return tuple(group for group in fitting if group.terms.options in heirs) or fitting

@@ -204,7 +204,7 @@ class SharedCatalog(Struct):
     groups: dict[str, str]
     renewed: dict[str, date | None] = {}
     all_codes: list[CatalogCode] = []
-    """For features and products with codes that are not valid today: each code, in file order."""
+    """Each code, in file order, of the features and products for which `codes` is not enough."""
     ends: LicenseEnds | None = None
     refused_from: dict[str, date] = {}
 

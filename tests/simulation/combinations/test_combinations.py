@@ -47,9 +47,10 @@ MUTANTS = [
     Mutant(
         "ignores-the-seats-of-each-code",
         {
-            (license_terms, "count_free_seats"): lambda feature, licensed, held, editions: dict(
-                licensed
-            )
+            (
+                license_terms,
+                "count_free_seats",
+            ): lambda feature, licensed, held, editions, wanted=(): dict(licensed)
         },
         first_seed=26,
         killed_by="no code has room",

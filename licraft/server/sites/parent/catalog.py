@@ -14,6 +14,7 @@ import msgspec
 from licraft.core.counting import admission
 from licraft.core.counting.leased_license import list_statuses
 from licraft.core.counting.price_schedules import find_expiring_prices, price_schedules
+from licraft.core.licenses.editions import edition_of
 from licraft.core.licenses.license import (
     CodeStatus,
     LicenseCode,
@@ -249,7 +250,10 @@ def _select_dated_codes(
         return code.price.cap is None and code.price.paid_with not in named
 
     has_units = all(code.price is None or code.price.paid_with in offered for code in codes)
-    if has_units and len(_keep_valid(state, codes, state.pool_day)) == len(codes):
+    # A class shows only one of its codes, but a renewal may name any (`core.licenses.renewals`).
+    renewable = [terms_of_code(c) for c in codes if not c.price and edition_of(c.program_options)]
+    shows_all = len(set(renewable)) == len(renewable)
+    if has_units and shows_all and len(_keep_valid(state, codes, state.pool_day)) == len(codes):
         return []
     own = list(filter(is_leasable, codes))
     # Without the code that supersedes it, a code would be valid at the site.
