@@ -141,3 +141,19 @@ async def test_a_job_step_and_its_booked_seat_block_one_seat_after_a_license_cha
             step = await w.take(Need("pro"), job=job)
             assert step
             await w.pool.advance(2)
+
+
+@pytest.mark.parametrize("version", [1, 2])
+@pytest.mark.parametrize("key", ["", "A"])
+async def test_a_proof_can_join_the_shared_seat_that_a_dry_run_shows_after_a_renewal(version, key):
+    async with open_world("pool", "share") as w:
+        await w.install((Code(1, version=version),))
+        first = await w.take(Need(key=key))
+        await w.install((Code(1, days=(-9, 400)),))
+        assert (await w.pool.server("hq").check("cad", 1, "", "ann", "ws1")).granted
+        second = await w.take(Need(key="A"))
+        assert second
+        assert second.seat == first.seat
+        await w.send_heartbeats()
+        assert not await w.take(Need(key="A"), "bob")
+        await w.ask_for_everything()
