@@ -10247,6 +10247,7 @@ static struct trial_record peek_trial(const char *name, double now_s, double len
                                       struct trial *trial) {
     struct trial_record proven, record = read_across_boots(name, now_s, length_s, trial);
     if (!read_boot_record(name, &proven) || is_clock_set_back(&proven, now_s)) return record;
+    if (record.start_s < proven.start_s) return record; /* an older use of this trial counts */
     follow_wall_clock(&proven, now_s);
     if (proven.used_s >= record.used_s || read_clock_shift_s() < 0) return record;
     if (proven.used_s < trial->fallback.used_s) trial->fallback = proven;

@@ -179,7 +179,8 @@ def _read_trial(paths: Sequence[str], now: ClockReading, length_s: float) -> _Tr
     """Read a trial's records, without the time that a wrong clock has added in this boot."""
     trial = _read_across_boots(paths, now, length_s)
     proven = read_boot_record(paths, now)
-    if proven is None or proven.is_clock_set_back(now):
+    # A record with an earlier start is of an older use of this trial, which still counts.
+    if proven is None or trial.current.start_s < proven.start_s or proven.is_clock_set_back(now):
         return trial
     proven = merge_records([proven], now)
     if proven.used_s >= trial.current.used_s or read_clock_shift_s() < 0:
