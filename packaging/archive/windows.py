@@ -71,7 +71,8 @@ sys.exit(main())
 def copy_runtime(prefix: Path, target: Path) -> None:
     """Copy the parts of a conda environment that licraft needs, and isolate the interpreter."""
     # Without _wmi, `platform` uses simpler calls, and a start does not wait for the WMI service.
-    others = "*_test.*", "_wmi.*", "winsound.*"
+    # `instrumented` is left over from the profiling run of Python's own build.
+    others = "*_test.*", "_wmi.*", "instrumented", "winsound.*"
     unused = shutil.ignore_patterns(*runtime.UNUSED_MODULES.split(), *others)
     for name in ("DLLs", "Lib"):
         shutil.copytree(prefix / name, target / name, ignore=unused)
