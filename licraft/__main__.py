@@ -12,6 +12,14 @@ _FIRST_COLLECTION_OBJECTS = 50_000
 
 def main() -> None:
     """Run `licraft` with the arguments of this process."""
+    # pip checks the version, but not when a source tree is updated. The ZIP file has 3.14.
+    if sys.version_info < (3, 14):  # noqa: UP036
+        print(
+            f"licraft: this release needs Python 3.15, but {sys.executable} is older. Install "
+            "Python 3.15, or use the archive, which has its own: see docs/operate/upgrading.rst",
+            file=sys.stderr,
+        )
+        sys.exit(2)
     if sys.argv[1:] and sys.argv[1] in _SHORT_COMMANDS:
         _postpone_garbage_collection()
     if sys.platform != "win32" and sys.argv[1:2] == ["exec"]:

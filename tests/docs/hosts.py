@@ -198,7 +198,8 @@ def systemctl(arguments: Sequence[str]) -> int:
         case "restart":
             return _stop() or _start(units[0], wait=wait)
         case "cat":
-            print(_unit_file(units[0]).read_text(encoding="utf-8"))
+            for path in (file, *sorted(Path(f"{file}.d").glob("*.conf"))):
+                print(f"# {path}", path.read_text(encoding="utf-8"), sep="\n")
             return 0
         case "reset-failed":
             (_RUN / "failed").unlink(missing_ok=True)

@@ -8,6 +8,7 @@ import shlex
 import sys
 
 import pytest
+from released.setup_archives import find_archive
 from support.external.archives import build_archive, run
 
 from docs.page import Command
@@ -15,6 +16,7 @@ from docs.reader import Reader
 from licraft import __version__
 
 LEFT_ALONE = "no server was changed"
+OLD_CPU = "licraft: alpha: usage reports cannot run on this machine: ... CPU type to host ..."
 
 
 def follow(tmp_path, *steps):
@@ -42,7 +44,7 @@ def deploy(archive):
 @pytest.mark.gate
 def test_unusable_archives_do_no_harm_and_a_failed_upgrade_is_rolled_back(tmp_path):
     write_small_archive(tmp_path / "good")
-    write_small_archive(tmp_path / "next", "# Another build.")
+    write_small_archive(tmp_path / "next", "# Another build.", report_cpu_flag="future")
     write_small_archive(tmp_path / "foreign", architecture="s390x")
     write_small_archive(tmp_path / "older", version="0.5.1", state_version=5)
     write_small_archive(tmp_path / "unrunnable", "echo no glibc; exit 1")
@@ -75,11 +77,37 @@ def test_unusable_archives_do_no_harm_and_a_failed_upgrade_is_rolled_back(tmp_pa
         ),
         (deploy("good"), f"...\nalpha: installed licraft {__version__}; started"),
         ("ssh alpha 'echo mine > /opt/licraft/previous/bin/plugin'",),
-        (deploy("next"),),
+        (f"{deploy('next')} --dry-run", f"...\n{OLD_CPU}\nalpha: ... (dry run)"),
+        (deploy("next"), f"...\n{OLD_CPU}\n...copying the archive\nalpha: installed ..."),
         (
             f"ssh alpha 'cd {releases}; cat notes */bin/plugin; ls */SHA256SUMS | wc -l'",
             "mine\nmine\n2",
         ),
+    )
+
+
+@pytest.mark.gate
+def test_a_server_on_an_older_python_is_not_stopped_in_vain(tmp_path):
+    write_small_archive(tmp_path / "new")
+    old = "#!/bin/sh\necho 'licraft, version 1.2.0'\n"
+    (tmp_path / "old").write_text(old)
+    (tmp_path / "old.conf").write_text("[Service]\nExecStart=\nExecStart=/srv/venv/bin/licraft\n")
+    drop_ins = "/etc/systemd/system/licraft.service.d"
+    follow(
+        tmp_path,
+        ("licraft init pool --server alpha=10.0.0.11 --systemd",),
+        ("licraft deploy --dir pool --ssh alpha && ssh alpha cat /run/licraft-unit/server > pid",),
+        ("licraft deploy --dir pool --upgrade", "...use --archive FILE...its own Python...", 2),
+        (f"ssh alpha mkdir {drop_ins} && scp old.conf alpha:{drop_ins}",),
+        (deploy("new"), f"...\n...needs Python 3.15 ...; {LEFT_ALONE}", 3),
+        ("scp old alpha:/opt/licraft/bin/licraft",),
+        (
+            f"ssh alpha {sys.executable} -m licraft setup --yes",
+            "licraft: the server runs licraft 1.2.0 ... Run setup from the archive...",
+            2,
+        ),
+        ("ssh alpha systemctl is-active licraft",),
+        ("ssh alpha cat /run/licraft-unit/server | cmp - pid",),
     )
 
 
@@ -115,6 +143,33 @@ def test_three_servers_are_installed_and_upgraded_while_a_seat_is_held(tmp_path)
         ("licraft deploy b --archive licraft-*.tar.gz", "...\nb: installed ...; restarted"),
         ("ssh b 'cd /opt/licraft; ls */NEWS'", "previous/NEWS"),
         ("touch finish; until [ -s status ]; do sleep 0.2; done; cat status", "0"),
+    )
+
+
+@pytest.mark.soak
+def test_a_pool_rolls_from_the_archive_of_1_2_while_seats_are_held(tmp_path, tmp_path_factory):
+    for version in ("1.2.0", __version__):
+        run("tar", "-xf", find_archive(tmp_path_factory.getbasetemp(), version), "-C", tmp_path)
+    old, new = (f"licraft-{version}/bin/licraft" for version in ("1.2.0", __version__))
+    servers = " ".join(f"--server {name}=10.0.0.1{at}" for at, name in enumerate("abc", 1))
+    job = "sh -c 'echo >> held; until [ -e finish ]; do sleep 0.2; done'"
+    hold = f"($program exec cad --grace 0 -- {job}; echo $? >> status) &"
+    holders = f'{new} holders --json | grep -o \'"id": *"[^"]*\' | sort'
+    follow(
+        tmp_path,
+        ("for host in a b c; do ssh $host rm -r /opt/licraft; done",),
+        (f"{old} vendor keygen v && {old} init pool --https {servers} && cp v/vendor.pub pool",),
+        (f"{old} deploy --dir pool --ssh '{{name}}' && {old} connect pool",),
+        (f"{old} vendor code --key v/vendor.key --feature cad --count 6 > code",),
+        (f"{old} vendor file --sequence 1 code > cad.lic && {old} license install cad.lic",),
+        (f"touch held status; for program in {f'{old} {new} ' * 3}; do {hold} done",),
+        ("until [ $(cat held status | wc -l) -ge 6 ]; do sleep 0.2; done; test ! -s status",),
+        (f"{holders} > before && test -s before",),
+        (f"{new} deploy --upgrade", "...\n" + f"...licraft {__version__}; restarted\n" * 3),
+        ("ssh a /opt/licraft/current/runtime/bin/python3 --version", "Python 3.15..."),
+        (f"{new} exec cad -- true", "...", 1),
+        (f"sleep 10; test ! -s status && {holders} | cmp - before",),
+        ("touch finish; until [ $(wc -l < status) = 6 ]; do sleep 0.2; done; uniq status", "0"),
     )
 
 

@@ -36,6 +36,7 @@ from licraft.provisioning.archive import find_own_archive
 from licraft.provisioning.external_certificates import has_external_certificate
 from licraft.provisioning.pool_directory import ROLES, SSH_LOGIN_FILE, ConfiguredServer
 from licraft.replication.peer_credentials import PeerCredentials
+from licraft.reports.numpy_support import OLD_CPU_PROBLEM
 from licraft.schema.config_reload import ReloadStep, failed_steps
 from licraft.schema.credentials import Credentials, fingerprint
 from licraft.system.certificates import load_certificate_and_key
@@ -71,7 +72,10 @@ class Deployment:
         self._archive = archive or find_own_archive()
         self._upgrade = upgrade
         if upgrade and not self._archive:
-            raise CommandError("this licraft does not run from an archive: use --archive FILE")
+            raise CommandError(
+                "this licraft does not run from an archive: use --archive FILE. The archive has "
+                "its own Python, so the servers need none"
+            )
         self.retry_options = ["--upgrade"] if upgrade else []
         """The options that a command needs to continue this deployment."""
         self._pool = pool
@@ -93,6 +97,8 @@ class Deployment:
         """The servers on which at least one reload step failed."""
         self.check_start: Callable[[ConfiguredServer], None] = lambda _: None
         """A hook that raises DeployError if it knows why a server will not start."""
+        self.checks_cpu = True
+        """Whether to warn of a machine on which the archive cannot compute usage reports."""
         if not names:
             for server in pool.non_members:
                 print_message(
@@ -217,10 +223,13 @@ class Deployment:
                 if self._upgrade and not machine.is_upgradable:
                     raise DeployError(
                         f"it is not a systemd service that runs {PROGRAM}: upgrade it in the way "
-                        "that it was installed"
+                        "that it was installed. A virtual environment needs Python 3.15 (see "
+                        "docs/operate/upgrading.rst)"
                     )
                 if machine.installation:
                     machine.installation.check_suitable(versions)
+                    if self.checks_cpu and machine.installation.has_old_cpu:
+                        print_message(f"{machine.server.name}: {OLD_CPU_PROBLEM}")
             for machine in machines:
                 if machine.installation and upload:
                     print_message(f"{machine.server.name}: copying the archive")

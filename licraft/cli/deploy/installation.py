@@ -25,6 +25,7 @@ _RESERVE_KB = 100 * 1024
 
 INSPECT_SCRIPT = f"""\
 uname -m | emit architecture
+grep -m 1 ^flags /proc/cpuinfo | emit cpu
 cat {PREFIX}/current/{RELEASE_FILE} 2>/dev/null | emit release
 [ {PROGRAM} -ef {PREFIX}/current/bin/licraft ] && readlink {PREFIX}/current | emit current
 {{ rpm -qf {PROGRAM} || dpkg-query -S {PROGRAM}; }} >/dev/null 2>&1 && echo yes | emit packaged
@@ -130,6 +131,12 @@ class Installation:
                 raise DeployError(
                     f"all servers already run {old.version}, whose data {new.version} cannot read"
                 )
+
+    @property
+    def has_old_cpu(self) -> bool:
+        """Whether the machine's CPU is known to be too old for the release's usage reports."""
+        flags = self._inspection["cpu"].split()
+        return bool(flags) and self.release.info.report_cpu_flag not in ("", *flags)
 
     def upload(self) -> None:
         """Copy the release to the machine, verify it and try it, but do not select it yet."""

@@ -33,6 +33,8 @@ class ReleaseInfo(msgspec.Struct, frozen=True):
     architecture: _Word
     state_version: int
     system: _Word = "linux"
+    report_cpu_flag: str = ""
+    """The flag in /proc/cpuinfo without which the release cannot compute usage reports."""
 
 
 class Release:

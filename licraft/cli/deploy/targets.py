@@ -229,7 +229,7 @@ _PROCESS_STATES = {
     **dict.fromkeys(("failed", "restarting"), ProcessState.FAILED),
 }
 """Maps the status words of systemd, Docker and Podman to states. Any other word means stopped."""
-_CREATE_USER_COMMAND = (
+CREATE_USER_COMMAND = (
     "id licraft >/dev/null 2>&1 || useradd --system --user-group --home-dir /var/lib/licraft"
     " --shell /usr/sbin/nologin licraft"
 )
@@ -366,7 +366,10 @@ class InstalledTarget(DeployTarget):
         if text or not present:
             text = text or render_unit(name if beside else "server")
             self._files[_SYSTEMD_UNIT_DIR / f"{self._unit}.service"] = text.encode()
-        self.is_upgradable = _find_unit_setting(text or present, _PROGRAM_PATTERN) == PROGRAM
+        # `systemctl cat` appends the drop-ins, which also override a unit that is replaced.
+        drop_ins = "".join(re.findall(r"(?ms)^# /\S+\.d/\S+\.conf$.*", present))
+        program = _find_unit_setting(f"{text or present}\n{drop_ins}", _PROGRAM_PATTERN)
+        self.is_upgradable = program == PROGRAM
         return _config_path_of_unit(text or present)
 
     def _check_no_other_server(self, config: PurePosixPath, state: ProcessState, name: str) -> None:
@@ -400,7 +403,7 @@ class InstalledTarget(DeployTarget):
         file that they replace is kept under another name, unless an earlier deployment wrote it.
         """
         group = _CONTAINER_GROUP if self._engine else "licraft"
-        lines = [] if self._engine else [_CREATE_USER_COMMAND]
+        lines = [] if self._engine else [CREATE_USER_COMMAND]
         lines.append("umask 077")
         lines += [f"directory={_REMOTE_DIR}", f"group={group}", _CREATE_DIRECTORY_SCRIPT]
         lines.append(OPEN_DIRECTORY_SCRIPT)

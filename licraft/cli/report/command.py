@@ -100,12 +100,19 @@ def _select_logs(pool_options: PoolOptions, folders: tuple[Path, ...]) -> tuple[
     return folders
 
 
+def _prepare_numpy() -> None:
+    """Call this before importing NumPy. Raise CommandError if the import would kill the process."""
+    from licraft.reports.log.log_summary import SINGLE_THREADED_NUMPY
+    from licraft.reports.numpy_support import find_cpu_problem
+
+    os.environ.update(SINGLE_THREADED_NUMPY)
+    if problem := find_cpu_problem():
+        raise CommandError(f"{problem}. Until then, run this command on another machine")
+
+
 @click.group()
 def report() -> None:
     """Report past usage and how many seats you need."""
-    from licraft.reports.log.log_summary import SINGLE_THREADED_NUMPY
-
-    os.environ.update(SINGLE_THREADED_NUMPY)
 
 
 report.add_command(statement)
@@ -168,6 +175,7 @@ def usage(
     licraft report usage --by user --csv > users.csv
     licraft report usage --dir backup/alpha/usage --dir backup/beta/usage
     """
+    _prepare_numpy()
     from licraft.cli.report.user_groups import UserGroups
 
     if pool_options.as_json + as_csv + as_html > 1:
@@ -275,6 +283,7 @@ def checkouts(
     licraft report checkouts --from '2026-11-20 08:00' --to '2026-11-20 12:00'
     licraft report checkouts --user ann --from 2026-10-01 --csv > ann.csv
     """
+    _prepare_numpy()
     from licraft.cli.report import checkout_output
     from licraft.cli.report.past_checkouts import CheckoutSelection, list_checkouts
 

@@ -18,7 +18,7 @@ import click
 from licraft.cli.common.parameters.param_types import CountParam, DurationParam
 from licraft.cli.common.terminal.confirmation import is_interactive
 from licraft.cli.common.terminal.errors import CommandError
-from licraft.cli.common.terminal.output import join_names
+from licraft.cli.common.terminal.output import join_names, print_message
 from licraft.cli.deploy.managed_pool import ManagedPool
 from licraft.cli.deploy.root_shell import DeployError
 from licraft.cli.init import LAST_PORT
@@ -65,6 +65,7 @@ from licraft.provisioning.archive import list_vendor_keys
 from licraft.provisioning.directory_connection import read_directory_connection
 from licraft.provisioning.pool_files import DEFAULT_API_PORT, PEER_PORT_OFFSET, PlannedServer
 from licraft.replication.journal import has_stored_log
+from licraft.reports.numpy_support import find_numpy_problem
 from licraft.schema.pool import MAX_TTL_S
 from licraft.system.own_addresses import is_own_host
 from licraft.util.portable.accounts import find_account, is_administrator
@@ -320,6 +321,9 @@ def _set_up(layout: Layout, options: _Options) -> None:
         options.backup_dir.mkdir(0o700, parents=True, exist_ok=True)
         tempfile.TemporaryFile(dir=options.backup_dir).close()
     service = _choose_service(layout)
+    service.require_replaceable_program()
+    if problem := find_numpy_problem():
+        print_message(problem)
     if options.restore:
         wait_s = None if options.now else options.ttl_s or 0.0
         recovery.restore_files(

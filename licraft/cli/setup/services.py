@@ -76,6 +76,9 @@ class Service(ABC):
     def start(self) -> None:
         """Start the server, or make the running one use the current files and program."""
 
+    def require_replaceable_program(self) -> None:  # noqa: B027  # Most services can switch.
+        """Raise CommandError if `start` would leave an older licraft in service."""
+
     def stop(self) -> None:
         """Stop the server if it is running."""
         stop_local_server(self._layout.pool)
@@ -162,6 +165,7 @@ class Service(ABC):
     def _deploy(self, *, restart: bool = False, upgrade: bool = False) -> None:
         deployment = Deployment(ManagedPool(self._layout.pool, None), upgrade=upgrade)
         deployment.check_start = lambda _: raise_logged_problem(self._layout, self._read_log())
+        deployment.checks_cpu = False  # Setup has done that.
         self._started_s = time.time()
         deployment.run(start=True, restart=restart)
         if deployment.partly_reloaded:
@@ -213,6 +217,19 @@ class SystemService(Service):
         super().stop()
         if not run_program("systemctl", "cat", units.SERVER_UNIT).returncode:
             require_success("systemctl", "stop", units.SERVER_UNIT)
+
+    def require_replaceable_program(self) -> None:
+        """An installation by pip replaces only the script that leads to another one."""
+        if find_own_archive() or not _PROGRAM.exists():
+            return
+        if _PROGRAM.read_text("utf-8", "replace").startswith(WRAPPER_HEADER):
+            return
+        if (installed := _read_version([PROGRAM])) and is_newer(licraft.__version__, installed):
+            raise CommandError(
+                f"the server runs licraft {installed} from {PREFIX}, which setup cannot upgrade "
+                f"from {sys.prefix}. Nothing was changed. Run setup from the archive, which has "
+                "its own Python, or see docs/operate/upgrading.rst"
+            )
 
     def _link_python_installation(self) -> bool:
         """Make the service use an installation by pip. Return whether that is a change."""

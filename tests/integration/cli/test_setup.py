@@ -100,6 +100,15 @@ def test_setup_can_be_repeated_while_a_seat_is_held(office, vendor, tmp_path):
 
 
 @pytest.mark.gate
+def test_setup_first_says_that_the_cpu_is_too_old_for_reports(office, tmp_path):
+    (tmp_path / "numpy.py").write_text("import os, signal; os.kill(os.getpid(), signal.SIGILL)")
+    office.environ["PYTHONPATH"] = str(tmp_path)
+    first, *rest = office.setup("--address", "127.0.77.1", "--port", office.port).splitlines()
+    assert "CPU type to host" in first
+    assert any(office.layout.backups.iterdir()), rest
+
+
+@pytest.mark.gate
 def test_lost_data_is_reported_and_an_uninstalled_server_can_be_restored(office, vendor, tmp_path):
     assert "office-request.txt to your vendor" in office.create(vendor, tmp_path)
     printed = office.setup("--address", "127.0.77.1", "--address", "203.0.113.5")

@@ -30,6 +30,7 @@ from licraft.licensing.statements import sign_statement
 from licraft.reports.log.log_events import CurrentCheckouts
 from licraft.reports.log.log_summary import SINGLE_THREADED_NUMPY
 from licraft.reports.model.periods import EARLIEST_DATE, default_first_day
+from licraft.reports.numpy_support import find_cpu_problem
 from licraft.schema.checkouts import AuthorizationList
 from licraft.schema.events import EventKind
 from licraft.schema.named_users import NamedUserCounts
@@ -90,6 +91,7 @@ _PACKAGES = Path(__file__).parents[4]
 installed.
 """
 _LICENSES = 10
+_MAX_REASON_BYTES = 500
 _WORKAROUND_HINT = "request fewer days, or run `licraft report usage` on another machine"
 
 ReportResult = msgspec.Raw | SignedStatement | Problem
@@ -128,6 +130,8 @@ class _ReportProcess:
 
         Raises OSError if the process cannot be started.
         """
+        if problem := find_cpu_problem():
+            return 1, problem.encode()
         pipe = subprocess.PIPE
         last = b""
         with subprocess.Popen(
@@ -312,7 +316,7 @@ class UsageReportService:
             if child.is_killed:
                 return
             if status:
-                reason = last[:200].decode(errors="replace") or f"status {status}"
+                reason = _describe_failure(status, last)
                 log.error("cannot summarize the usage log, so reports are slower: %s", reason)
             left = await asyncio.to_thread(_list_unsummarized, directories)
             self._failed_files.update(set(backlog).intersection(left))
@@ -376,9 +380,7 @@ class UsageReportService:
                 f"the report process was killed by signal {-status}{hint}"
             )
         if status or not last.startswith(b"{"):
-            return self._log_failure_and_build_error(
-                last[:200].decode(errors="replace") or f"status {status}"
-            )
+            return self._log_failure_and_build_error(_describe_failure(status, last))
         self._reports[key].expires_s += min(3600, KEPT_TIMES * (self._context.now() - begun_s))
         if isinstance(request, _StatementRequest) and isinstance(job, StatementJob):
             return self._sign_statement(request, job, msgspec.json.decode(last, type=MonthlyUsage))
@@ -472,6 +474,10 @@ class UsageReportService:
         return Problem(
             500, DenialCode.INTERNAL, f"{self._context.name} cannot compute the report: {reason}"
         )
+
+
+def _describe_failure(status: int, last_line: bytes) -> str:
+    return last_line[:_MAX_REASON_BYTES].decode(errors="replace") or f"status {status}"
 
 
 def _list_unsummarized(directories: list[Path]) -> list[Path]:
