@@ -3,7 +3,7 @@
 #
 #   podman build -t licraft .        docker build -f Containerfile -t licraft .
 
-ARG BASE=docker.io/library/python:3.13-slim
+ARG BASE=docker.io/library/python:3.15-slim
 
 FROM ${BASE} AS build
 # Install a C compiler, so that pip compiles the modules on the request hot path.

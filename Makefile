@@ -146,13 +146,13 @@ wheels:
 # licraft with its own Python, in dist/: docs/operate/installation.rst. Needs micromamba and gcc.
 # make archive ARCH=aarch64 VENDOR_KEYS=vendor.pub
 # make archive SYSTEM=windows builds a ZIP file.
-.PHONY: archive rpm
+.PHONY: archive deb rpm
 SYSTEM = linux
 ARCH = $(shell uname -m)
 
-archive rpm: .venv/run.stamp .venv/bin/uv
+archive deb rpm: .venv/run.stamp .venv/bin/uv
 	@$(BIN)/python packaging/archive --system $(SYSTEM) --arch $(ARCH) \
-	  $(addprefix --vendor-key ,$(VENDOR_KEYS)) $(if $(filter rpm,$@),--rpm) $(ARGS)
+	  $(addprefix --vendor-key ,$(VENDOR_KEYS)) $(addprefix --,$(filter deb rpm,$@)) $(ARGS)
 
 # The C client for all systems, in a package for each language: docs/sell/languages.rst.
 .PHONY: packages upload-files conformance

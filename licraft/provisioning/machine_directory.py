@@ -22,7 +22,7 @@ if [ -n "$(find "$directory/" -maxdepth 0 ! -perm -o=x)" ]; then
     [ -n "$(find "$directory/" $exposed)" ] || chmod o+x "$directory"
 fi
 """
-"""Lets users pass through `$directory`. The Debian package's postinst has a copy.
+"""Lets users pass through `$directory`. The Debian package's postinst includes it.
 
 A file that only the closed directory has protected is first restricted to the directory's group.
 """

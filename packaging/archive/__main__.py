@@ -1,4 +1,4 @@
-"""Build the self-contained archive, and optionally an RPM. See docs/operate/installation.rst."""
+"""Build the self-contained archive, and packages of it. See docs/operate/installation.rst."""
 
 import argparse
 import hashlib
@@ -13,15 +13,17 @@ import zipfile
 from pathlib import Path
 
 import licenses
+import linux_packages
 import runtime
 import windows
-from tools import HERE, ROOT, BuildError, install_wheels, name_gnu_tool, run
+from tools import ROOT, BuildError, install_wheels, name_gnu_tool, run
 
 from licraft import __version__
 from licraft.core.state_version import LATEST_STATE_VERSION
 from licraft.errors import LicraftError
 from licraft.licensing.keys import load_public_keys, public_text
 from licraft.provisioning.archive import CHECKSUM_FILE, RELEASE_FILE, VENDOR_KEY_DIR
+from licraft.reports.numpy_support import CPU_FLAG
 
 SOURCES = "licraft packaging LICENSE README.rst pyproject.toml setup.cfg setup.py"
 SITE_PACKAGES = f"runtime/{runtime.STDLIB}/site-packages"
@@ -40,7 +42,8 @@ def parse_arguments() -> argparse.Namespace:
     add("--vendor-key", type=Path, action="append", default=[], help="a public key to include")
     add("--out", type=Path, default=ROOT / "dist")
     add("--rpm", action="store_true", help="also build an RPM")
-    add("--rpm-release", type=int, default=1, help="increase it when you rebuild a version")
+    add("--deb", action="store_true", help="also build a Debian package")
+    add("--release", "--rpm-release", type=int, default=1, help="the packages' build number")
     add("--fast", action="store_true", help="for tests: less compression and less bytecode")
     add("--update-pins", action="store_true", help="only pin the newest conda-forge packages")
     return parser.parse_args()
@@ -52,8 +55,8 @@ def check_options(options: argparse.Namespace) -> None:
     if options.arch not in supported:
         choices = " or ".join(supported)
         raise BuildError(f"--system {options.system} needs --arch {choices}, not {options.arch}")
-    if options.system == "windows" and options.rpm:
-        raise BuildError("an RPM is only for Linux: omit --rpm or --system windows")
+    if options.system == "windows" and (options.rpm or options.deb):
+        raise BuildError("--rpm and --deb are only for Linux: omit them or --system windows")
     if options.system == "windows" and platform.machine() != "x86_64":
         raise BuildError("--system windows needs an x86_64 build machine")
 
@@ -198,7 +201,8 @@ def build_linux_tree(top: Path, scratch: Path, options: argparse.Namespace) -> N
         copy_compiled_modules(source, site, architecture)
     runtime.check_glibc_versions(top / "runtime")
     compile_bytecode(python, top, runtime.STDLIB, options.fast)
-    write_release_files(top, architecture)
+    needs = {"report_cpu_flag": CPU_FLAG} if architecture == "x86_64" else {}
+    write_release_files(top, architecture, **needs)
 
 
 def build_windows_tree(top: Path, scratch: Path, options: argparse.Namespace) -> None:
@@ -255,21 +259,6 @@ def pack_archive(top: Path, options: argparse.Namespace) -> Path:
     return archive
 
 
-def pack_rpm(top: Path, options: argparse.Namespace) -> Path:
-    """Wrap the tree as an RPM, and return its path."""
-    macros = {
-        "_topdir": top.with_name("rpm"),
-        "_binary_payload": f"w{1 if options.fast else 6}.gzdio",
-        "tree": top,
-        "licraft_release": options.rpm_release,
-        "glibc_version": f"2.{runtime.GLIBC_MINOR}",
-        "licraft_version": __version__.replace(".dev", "~dev"),  # A tilde sorts before the release.
-    }
-    defines = [f"--define={name} {value}" for name, value in macros.items()]
-    run("rpmbuild", "-bb", f"--target={options.arch}-linux", *defines, HERE / "licraft.spec")
-    return next(top.parent.glob("rpm/RPMS/*/*.rpm"))
-
-
 def main() -> None:
     """Build the packages, and print their paths."""
     options = parse_arguments()
@@ -283,13 +272,17 @@ def main() -> None:
             return
         if options.rpm:
             run("rpmbuild", "--version")
+        if options.deb:
+            run("dpkg-deb", "--version")
         top = scratch / f"licraft-{__version__}"
         if options.system == "windows":
             build_windows_tree(top, scratch, options)
             packers = [pack_zip]
         else:
             build_linux_tree(top, scratch, options)
-            packers = [pack_archive, pack_rpm] if options.rpm else [pack_archive]
+            packers = [pack_archive]
+            packers += [linux_packages.pack_rpm] * options.rpm
+            packers += [linux_packages.pack_deb] * options.deb
         options.out.mkdir(parents=True, exist_ok=True)
         for pack in packers:
             package = pack(top, options)

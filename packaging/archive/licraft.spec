@@ -28,11 +28,12 @@ if [ "$1" = 1 ] && [ -e /opt/licraft/bin/licraft ]; then
     echo "/opt/licraft has another installation: stop its server, and move it away" >&2
     exit 1
 fi
+%{warn_of_old_cpu}
 
 %preun
 if [ "$1" = 0 ] && [ -d /run/systemd/system ]; then
     cd /etc/systemd/system || exit 0
-    for unit in $(grep -Els '^ExecStart="?/opt/licraft/bin/' licraft*.service); do
+    for unit in $(grep -ls /opt/licraft/ licraft*.service); do
         timer=$(basename "$unit" .service).timer
         [ ! -e "$timer" ] || systemctl disable --now "$timer" || :
         systemctl disable --now "$unit" || :
@@ -42,8 +43,8 @@ fi
 %posttrans
 if [ -d /run/systemd/system ]; then
     cd /etc/systemd/system || exit 0
-    for unit in $(grep -ls '^ExecStart=/opt/licraft/bin/licraft run ' licraft*.service); do
-        systemctl try-restart "$unit" || :
+    for unit in $(grep -ls /opt/licraft/ licraft*.service); do
+        grep -q ^Type=oneshot "$unit" || systemctl try-restart "$unit" || :
     done
 fi
 

@@ -12,7 +12,7 @@ from docs.reader import Reader
 
 pytestmark = pytest.mark.gate
 
-UNIT = Path(__file__).resolve().parents[2] / "debian/licraft.service"
+UNIT = Path(__file__).resolve().parents[2] / "config/licraft.service"
 
 
 def follow(tmp_path, *steps):

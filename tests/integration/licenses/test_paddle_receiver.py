@@ -483,7 +483,6 @@ def test_each_failure_is_logged_with_its_event_and_reason(vendor, receiver):
 
 
 @pytest.mark.skipif(not shutil.which("systemd-analyze"), reason="needs systemd-analyze")
-@pytest.mark.skipif(not Path("/usr/bin/python3").exists(), reason="needs the system's Python")
 def test_systemd_accepts_the_unit():
     unit = RECEIVER.with_name("licraft-paddle.service")
     done = subprocess.run(["systemd-analyze", "verify", unit], capture_output=True, text=True)

@@ -4,6 +4,7 @@ import shutil
 import sys
 
 import pytest
+from released.setup_archives import find_archive
 from support.external.archives import (
     ROOT,
     SBOM,
@@ -15,6 +16,7 @@ from support.external.archives import (
 )
 from support.external.sbom import list_unnamed, load_valid_sbom
 
+from licraft import __version__
 from licraft.cli.setup.units import render_daily_units
 
 PRELUDE = """
@@ -61,11 +63,19 @@ for name in os.listdir(next(path for path in sys.path if path.endswith("lib-dynl
 assert ssl.get_default_verify_paths().openssl_cafile.startswith("/nonexistent/")'
 """
 ONE_SERVER = f"""
-licraft --version | grep 'modules: compiled'
 licraft vendor keygen vendor
 licraft init pool --servers 1
 cp vendor/vendor.pub pool
 {START_POOL}
+"""
+WITHOUT_REPORTS = """
+explains() { "$@" 2>&1 | grep 'NumPy needs an x86-64-v2 CPU.* CPU type to host'; }
+explains cat alpha.log
+explains licraft run --config pool/alpha.yaml --check
+explains licraft report usage
+explains licraft report statement statements
+licraft pool save backup.tgz --dir pool
+retry grep -r returned pool/data/alpha/usage
 """
 PRINT_VERSIONS = """
 import platform, ssl, numpy, uvloop, yaml
@@ -90,6 +100,15 @@ def unpack(archive, directory):
     directory.chmod(0o755)
     run("tar", "-xf", archive, "--strip-components=1", "-C", directory)
     return directory
+
+
+def emulate_python(root, top, qemu, options=""):
+    """Wrap the archive's Python, because binfmt_misc would change the whole machine."""
+    shutil.copy(shutil.which(qemu), root / "bin")
+    python = top / "runtime/bin/python3"
+    python.rename(f"{python}.real")
+    python.write_text(f'#!/bin/sh\nexec /bin/{qemu} {options} -0 "$0" "$0.real" "$@"\n')
+    python.chmod(0o755)
 
 
 def check_bill_of_materials(archive, top):
@@ -144,15 +163,24 @@ def test_a_private_key_is_refused_as_a_vendor_key(tmp_path):
 def test_the_archive_for_arm_grants_a_seat_under_emulation(tmp_path):
     require_tools("qemu-aarch64-static", "aarch64-linux-gnu-gcc", "rpmbuild")
     root = create_bare_root(tmp_path / "root", "aarch64")
-    top = unpack(build_archive(tmp_path, "--fast", "--arch", "aarch64", "--rpm"), root / "licraft")
+    archive = build_archive(tmp_path, "--fast", "--arch", "aarch64", "--rpm", "--deb")
+    top = unpack(archive, root / "licraft")
     assert any(tmp_path.glob("*.aarch64.rpm"))
-    shutil.copy(shutil.which("qemu-aarch64-static"), root / "bin")
-    # A wrapper, because binfmt_misc would change the whole machine.
-    python = top / "runtime/bin/python3"
-    python.rename(f"{python}.arm")
-    python.write_text('#!/bin/sh\nexec /bin/qemu-aarch64-static -0 "$0" "$0.arm" "$@"\n')
-    python.chmod(0o755)
-    run_in_root(root, f"{PRELUDE}PATH=/licraft/bin:$PATH{ONE_SERVER}retry licraft report usage")
+    assert any(tmp_path.glob("*_arm64.deb"))
+    emulate_python(root, top, "qemu-aarch64-static")
+    checks = "licraft --version | grep 'modules: compiled'; retry licraft report usage"
+    run_in_root(root, f"{PRELUDE}PATH=/licraft/bin:$PATH{ONE_SERVER}{checks}")
+    assert "Traceback" not in (root / "tmp/alpha.log").read_text()
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("cpu", ["kvm64", "qemu64"])
+def test_a_generic_virtual_cpu_runs_everything_but_reports(tmp_path, tmp_path_factory, cpu):
+    require_tools("qemu-x86_64-static")
+    root = create_bare_root(tmp_path / "root")
+    top = unpack(find_archive(tmp_path_factory.getbasetemp(), __version__), root / "licraft")
+    emulate_python(root, top, "qemu-x86_64-static", f"-cpu {cpu}")
+    run_in_root(root, f"{PRELUDE}PATH=/licraft/bin:$PATH{ONE_SERVER}{WITHOUT_REPORTS}")
     assert "Traceback" not in (root / "tmp/alpha.log").read_text()
 
 
@@ -161,7 +189,7 @@ def test_the_rpm_is_installed_upgraded_and_removed(tmp_path):
     require_tools("rpmbuild")
     root = create_bare_root(tmp_path / "root")
     for release in ("1", "2"):
-        build_archive(tmp_path, "--fast", "--rpm", "--rpm-release", release)
+        build_archive(tmp_path, "--fast", "--rpm", "--release", release, is_compiled=False)
     first, second = sorted(tmp_path.glob("*.rpm"))
     # No package provides this root's glibc and shell.
     rpm = ("rpm", "--root", root, "--dbpath", "/var/lib/rpm", "--nodeps")

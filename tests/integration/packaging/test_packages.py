@@ -1,7 +1,7 @@
 """The packages, built and started: wheels without a network, containers, the Debian package.
 
-The soak tests need root, Debian's packages podman, runc, debootstrap, debhelper and python3-venv,
-podman-compose 1.1 or newer, and packages from Debian and PyPI. Each base image is made once.
+The soak tests need root, Debian's packages podman, runc and debootstrap, podman-compose 1.1 or
+newer, and packages from Debian and PyPI. Each base image is made once.
 """
 
 import re
@@ -17,8 +17,8 @@ import pytest
 import yaml
 from packaging.metadata import Metadata
 from packaging.requirements import Requirement
+from released.setup_archives import find_debian_package
 from support.external.containers import (
-    IGNORE_BUILD_FILES,
     ROOT,
     SYSTEM_CA_BUNDLE,
     Podman,
@@ -33,13 +33,10 @@ from support.real.processes import ServerPool
 from licraft import __version__
 from licraft.provisioning.pool_files import PlannedPool, plan_local_servers, write_new_pool_files
 
+WITH_PYTHON = f"--volume={sys.base_prefix}:/opt/python:ro"
+"""No Debian release has a Python that is new enough."""
+
 # --- The packaging files are consistent ---
-
-
-def test_the_debian_package_has_the_version_of_licraft():
-    # In Debian a tilde sorts before the end of the string: 0.2.0~dev0 is older than 0.2.0.
-    version = __version__.replace(".dev", "~dev")
-    assert (ROOT / "debian/changelog").read_text().startswith(f"licraft ({version}) ")
 
 
 @pytest.mark.parametrize("faulty", ["cryptography==43.0.0", "h11==0.14.0", "httptools==0.6.1"])
@@ -50,6 +47,32 @@ def test_dependency_versions_with_known_bugs_are_excluded(faulty):
     needs = map(Requirement, filter(None, lines))
     name, _, version = faulty.partition("==")
     assert {version in need.specifier for need in needs if need.name == name} == {False}
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize(
+    "platform",
+    [
+        "x86_64-manylinux_2_28",
+        "aarch64-manylinux_2_28",
+        "x86_64-pc-windows-msvc",
+        "aarch64-apple-darwin",
+    ],
+)
+def test_every_library_installs_without_a_compiler(platform, tmp_path):
+    run(
+        *(sys.executable, "-m", "uv", "pip", "install", "--dry-run", "--system-certs"),
+        *(f"--python-platform={platform}", f"--target={tmp_path}", "--only-binary=:all:"),
+        "--no-binary=pysyncobj",  # It is pure Python.
+        *("--constraints=.ci/constraints.txt", "-r", "setup.cfg", "--extra=ldap", "--extra=notify"),
+    )
+
+
+@pytest.mark.gate
+@pytest.mark.skipif(not Path("/usr/bin/python3.11").exists(), reason="needs Debian 12's Python")
+def test_an_older_python_is_told_what_to_install():
+    said = run("/usr/bin/python3.11", "-B", "-m", "licraft", "deploy", "--upgrade", fails=True)
+    assert said.startswith("licraft: this release needs Python 3.15")
 
 
 BUILD = """
@@ -118,8 +141,8 @@ def notification_check() -> list[Path]:
     return [ROOT / "tests/support/external/sandboxed_notifications.py", *packages]
 
 
-def assert_the_unit_notifies(inside: Podman, unit: str, config: str) -> None:
-    output = inside("python3", "/srv/sandboxed_notifications.py", unit, config)
+def assert_the_unit_notifies(inside: Podman, python: str, unit: str, config: str) -> None:
+    output = inside(python, "/srv/sandboxed_notifications.py", unit, config)
     assert "server alpha ran the test" in output
 
 
@@ -163,7 +186,7 @@ def test_a_machine_without_a_network_installs_and_runs_a_pool(wheels, tmp_path):
 
 UNITS = """
 cd /srv
-python3 -m venv /opt/licraft
+/opt/python/bin/python3 -m venv /opt/licraft
 /opt/licraft/bin/pip install --no-index --find-links wheels 'licraft[notify]'
 export PATH=/opt/licraft/bin:$PATH
 licraft init pool --systemd > steps
@@ -172,10 +195,11 @@ sed -n 's/^     //p' steps > pasted
 """
 
 
-@pytest.mark.skipif(sys.version_info[:2] != (3, 11), reason="needs Python 3.11, as Debian 12 has")
 @soak("podman", "runc", "debootstrap")
 def test_systemd_steps_printed_by_init_start_a_pool(podman, wheels, tmp_path):
-    with bare_machine(podman, tmp_path, ["python3-venv"], wheels, *notification_check()) as inside:
+    with bare_machine(
+        podman, tmp_path, [], wheels, *notification_check(), options=[WITH_PYTHON]
+    ) as inside:
         *_, result, warning = inside("bash", "-euc", UNITS).splitlines()
         assert result == "it works"
         assert "only loopback addresses" in warning
@@ -183,7 +207,8 @@ def test_systemd_steps_printed_by_init_start_a_pool(podman, wheels, tmp_path):
         assert inside("systemctl", "is-active", *units).split() == ["active"] * 3
         found = {name for name in inside("ls", "/var/lib").split() if "licraft" in name}
         assert found == {*units, *(f"{unit}-marker" for unit in units)}
-        assert_the_unit_notifies(inside, "licraft-alpha", "/etc/licraft/alpha.yaml")
+        python = "/opt/python/bin/python3"
+        assert_the_unit_notifies(inside, python, "licraft-alpha", "/etc/licraft/alpha.yaml")
 
 
 @soak("podman", "runc", "debootstrap", "podman-compose")
@@ -191,7 +216,10 @@ def test_three_containers_are_a_pool_that_keeps_its_data(podman, tmp_path):
     version = re.search(r"podman-compose\w* version (\d+)\.(\d+)", run("podman-compose", "version"))
     if not version or (int(version[1]), int(version[2])) < (1, 1):
         pytest.skip("needs podman-compose 1.1 or newer, as PyPI has it")
-    base = base_image(podman, tmp_path, "trixie", ["python3", "python3-venv", "ca-certificates"])
+    debian, base = base_image(podman, tmp_path, "trixie", ["ca-certificates"]), "localhost/python"
+    # This stands in for the official image, which has Python in /usr/local.
+    (tmp_path / "Base").write_text(f"FROM {debian}\nCOPY . /usr/local\n")
+    podman("build", f"--file={tmp_path}/Base", f"--tag={base}", sys.base_prefix)
     podman(
         *("build", "--network=host", f"--volume={SYSTEM_CA_BUNDLE}:{SYSTEM_CA_BUNDLE}:ro"),
         *(f"--build-arg=BASE={base}", "--tag=localhost/licraft", "."),
@@ -235,23 +263,41 @@ licraft license install cad.lic
 systemctl reload licraft
 licraft exec cad -- echo it works
 """
+START_RECEIVER = """
+cd /usr/share/doc/licraft/examples/paddle
+install -D -m 644 receiver.py /opt/licraft-paddle/receiver.py
+cp licraft-paddle.service /etc/systemd/system/
+printf '%s=unused\\n' SHOP_TOKEN PADDLE_SECRET PADDLE_API_KEY > /etc/licraft-paddle.env
+printf '%s\\n' PADDLE_API_URL=http://localhost MAIL_FROM=shop@example.com SMTP_HOST=localhost \\
+    >> /etc/licraft-paddle.env
+systemctl enable --now licraft-paddle
+timeout 60 bash -c 'until : <> /dev/tcp/127.0.0.1/7791; do sleep 0.2; done'
+"""
 
 
-@soak("podman", "runc", "debootstrap", "dpkg-buildpackage", "dh")
-def test_the_debian_package_runs_a_server_and_leaves_its_data(podman, tmp_path):
-    source = shutil.copytree(
-        ROOT, tmp_path / "build/licraft", symlinks=True, ignore=IGNORE_BUILD_FILES
-    )
-    run("dpkg-buildpackage", "--no-sign", "--build=binary", cwd=source)
-    (package,) = source.parent.glob("*.deb")
-    with bare_machine(podman, tmp_path, ["python3"], package, *notification_check()) as inside:
-        inside("dpkg", "--install", f"/srv/{package.name}")
+@soak("podman", "runc", "debootstrap", "micromamba")
+def test_the_debian_package_runs_a_server_and_leaves_its_data(podman, tmp_path, tmp_path_factory):
+    package = find_debian_package(tmp_path_factory.getbasetemp(), __version__)
+    with bare_machine(podman, tmp_path, [], package, *notification_check()) as inside:
+        inside("which", "python3", fails=True)
+        inside("install", "-D", "/dev/null", "/opt/licraft/bin/licraft")
+        refusal = inside("dpkg", "--install", f"/srv/{package.name}", fails=True)
+        assert "has another installation" in refusal
+        inside("rm", "-r", "/opt/licraft")
+
+        assert "NumPy" not in inside("dpkg", "--install", f"/srv/{package.name}")
         assert inside("systemctl", "is-active", "licraft", fails=True).strip() == "inactive"
+        assert inside("systemctl", "is-enabled", "licraft").strip() == "enabled"
+        inside("systemctl", "is-enabled", "licraft-slurm.timer", fails=True)
         assert inside("sh", "-euc", INSTALL).endswith("it works\n")
-        assert_the_unit_notifies(inside, "licraft", "/etc/licraft/server.yaml")
+        python = "/opt/licraft/runtime/bin/python3"
+        assert_the_unit_notifies(inside, python, "licraft", "/etc/licraft/server.yaml")
+        inside("sh", "-euc", START_RECEIVER)
         inside("dpkg", "--remove", "licraft")
         assert inside("systemctl", "is-active", "licraft", fails=True).strip() == "inactive"
         inside("dpkg", "--install", f"/srv/{package.name}")
         assert "cad" in inside("licraft", "status")
         inside("dpkg", "--purge", "licraft")
         assert "journal" in inside("ls", "/var/lib/licraft")
+        left = "/opt/licraft", "/etc/systemd/system/multi-user.target.wants/licraft.service"
+        assert inside("ls", "-d", *left, fails=True).count("No such file") == len(left)

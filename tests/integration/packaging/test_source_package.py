@@ -11,7 +11,7 @@ import pytest
 pytestmark = pytest.mark.gate
 
 ROOT = Path(__file__).resolve().parents[3]
-LEFT_OUT = {".gitignore", "debian/.gitignore"}
+LEFT_OUT = {".gitignore"}
 """What only a clone needs."""
 BUILD = "import setuptools.build_meta, sys; setuptools.build_meta.build_sdist(sys.argv[1])"
 

@@ -97,7 +97,7 @@ def test_a_missing_dll_fails_the_build(files: dict[str, bytes], tmp_path: Path) 
     assert "zlib.dll needs vcruntime140.dll" in output
 
 
-@pytest.mark.parametrize("option", ["--arch=aarch64", "--rpm"])
+@pytest.mark.parametrize("option", ["--arch=aarch64", "--rpm", "--deb"])
 def test_an_option_for_linux_is_refused(option: str) -> None:
     (line,) = run(*BUILD, option, status=1).splitlines()
     assert option.partition("=")[0] in line

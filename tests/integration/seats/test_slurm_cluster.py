@@ -1,4 +1,4 @@
-"""The manual's recipes for the Debian package and for Slurm, run as written on a real Slurm.
+"""The manual's recipes for Slurm, run as written on a real Slurm.
 
 One Debian 13 container without a network runs systemd, slurmctld, slurmd, slurmdbd and a server.
 Debian 12's Slurm is too old for license counts. Podman caches the steps of building the image.
@@ -9,10 +9,9 @@ import re
 import shutil
 import textwrap
 
+from released.setup_archives import find_debian_package
 from support.external.containers import (
-    IGNORE_BUILD_FILES,
     ROOT,
-    SYSTEM_CA_BUNDLE,
     base_image,
     booted_machine,
     soak,
@@ -20,19 +19,11 @@ from support.external.containers import (
 from support.external.containers import podman_fixture as podman_fixture
 from support.real.processes import wait_for
 
+from licraft import __version__
+
 PATIENCE_S = 300
 
 CONTAINERFILE = """
-FROM {base} AS build
-ENV DEBIAN_FRONTEND=noninteractive
-RUN printf 'APT::Get::Assume-Yes "1";\\nAPT::Install-Recommends "0";\\n' \
-> /etc/apt/apt.conf.d/90test
-WORKDIR /build/licraft
-COPY debian/control debian/control
-RUN apt-get update && {install_tools}
-COPY . .
-RUN PIP_CERT=/build/ca.crt {build_package}
-
 FROM {base}
 RUN apt-get update && DEBIAN_FRONTEND=noninteractive apt-get install --yes \
 --no-install-recommends \\
@@ -42,7 +33,7 @@ RUN systemctl disable slurmctld slurmd slurmdbd
 RUN sed -i '1{{p;s/trixie/bookworm/}}' /etc/apt/sources.list && apt-get update \\
     && apt-get download libmariadb3/bookworm && dpkg --extract libmariadb3_*.deb /opt/mariadb \\
     && echo LD_LIBRARY_PATH=$(echo /opt/mariadb/usr/lib/*-gnu) > /etc/default/slurmdbd
-COPY --from=build /build/*.deb /srv/licraft.deb
+COPY licraft.deb /srv/licraft.deb
 """
 
 START_SLURM = """
@@ -110,21 +101,15 @@ def find_recipe(page, words):
     return found
 
 
-def build_image(podman, folder):
-    """Build the package as the manual says, and return an image that has it and Slurm."""
-    base = base_image(podman, folder, "trixie", ["python3", "python3-venv", "ca-certificates"])
-    install_tools, build_package = find_recipe(
-        "operate/installation.rst", "dpkg-build"
-    ).splitlines()
-    steps = {"base": base, "install_tools": install_tools, "build_package": build_package}
-    (folder / "Containerfile").write_text(CONTAINERFILE.format(**steps))
-    source = shutil.copytree(ROOT, folder / "source", symlinks=True, ignore=IGNORE_BUILD_FILES)
-    (source / ".dockerignore").unlink()
-    podman(
-        *("build", "--layers", "--network=host", f"--volume={SYSTEM_CA_BUNDLE}:/build/ca.crt:ro"),
-        *(f"--file={folder}/Containerfile", "--tag=localhost/licraft-test-slurm", source),
-    )
-    return "localhost/licraft-test-slurm"
+def build_image(podman, folder, package):
+    """Return an image that has Slurm, and the Debian package in /srv."""
+    base = base_image(podman, folder, "trixie", ["ca-certificates"])
+    (folder / "image").mkdir()
+    (folder / "image/Containerfile").write_text(CONTAINERFILE.format(base=base))
+    shutil.copy(package, folder / "image/licraft.deb")
+    name = "localhost/licraft-test-slurm"
+    podman("build", "--layers", "--network=host", f"--tag={name}", folder / "image")
+    return name
 
 
 class Site:
@@ -235,10 +220,11 @@ def check_outages(site):
 
 
 @soak("podman", "runc", "debootstrap")
-def test_the_manuals_slurm_recipe_works_and_survives_an_outage(podman, tmp_path):
+def test_the_manuals_slurm_recipe_works_and_survives_an_outage(podman, tmp_path, tmp_path_factory):
     hosts = [f"--add-host={name}:127.0.0.1" for name in ("alpha", "beta", "gamma")]
     options = ["--hostname=alpha", "--cap-add=NET_ADMIN", *hosts]
-    image = build_image(podman, tmp_path)
+    package = find_debian_package(tmp_path_factory.getbasetemp(), __version__)
+    image = build_image(podman, tmp_path, package)
     with booted_machine(podman, image, options=options) as inside:
         site = Site(inside)
         site.as_root(START_SLURM + START_POOL)

@@ -12,9 +12,6 @@ import pytest
 from support.real.processes import wait_for
 
 ROOT = Path(__file__).resolve().parents[3]
-IGNORE_BUILD_FILES = shutil.ignore_patterns(
-    ".git", ".venv", "build", "tests", "__pycache__", ".*_cache"
-)
 SYSTEM_CA_BUNDLE = "/etc/ssl/certs/ca-certificates.crt"
 LIMIT = 10_000
 
@@ -72,11 +69,11 @@ def base_image(podman: Podman, folder: Path, suite: str, packages: Sequence[str]
 
 
 def bare_machine(
-    podman: Podman, folder: Path, packages: Sequence[str], *files: Path
+    podman: Podman, folder: Path, packages: Sequence[str], *files: Path, options: Sequence[str] = ()
 ) -> contextlib.AbstractContextManager[Podman]:
     """Run commands on Debian 12 with systemd, no network, and these files in /srv."""
     base = base_image(podman, folder, "bookworm", ["systemd-sysv", "dbus", *packages])
-    return booted_machine(podman, base, *files)
+    return booted_machine(podman, base, *files, options=options)
 
 
 @contextlib.contextmanager

@@ -3,9 +3,7 @@
 import os
 import socket
 import stat
-import textwrap
 from dataclasses import replace
-from pathlib import Path
 from types import SimpleNamespace
 
 import click
@@ -121,8 +119,3 @@ def test_users_reach_the_machines_licenses_but_no_secret(tmp_path, monkeypatch):
     file = machine_directory.write_for_all_users("cad.lic", b"")
     modes = [stat.S_IMODE(path.stat().st_mode) for path in (tmp_path, licenses, file, secret)]
     assert modes == [0o751, 0o755, 0o644, 0o640]
-
-
-def test_the_debian_package_opens_the_directory_in_the_same_way():
-    postinst = (Path(__file__).parents[4] / "debian/licraft.postinst").read_text()
-    assert textwrap.indent(machine_directory.OPEN_DIRECTORY_SCRIPT, "    ") in postinst
