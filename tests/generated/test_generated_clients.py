@@ -109,7 +109,7 @@ LANGUAGES = {
         """
         echo '{"type": "module"}' > package.json
         ln -s "$(npm root --global)" node_modules
-        tsc --strict --target es2022 --module nodenext --skipLibCheck seat.ts
+        tsc --strict --target es2022 --module nodenext --types node --skipLibCheck seat.ts
         node seat.js
         """,
     ),
