@@ -6245,12 +6245,21 @@ static void lose_seat(struct seat *seat, const char *reason) {
     end_claim(seat->claim);
 }
 
+/* Return whether to replace an expired seat. The blocking API does so only after a sleep, and only
+   if a callback tells the application when the seat is lost for good. */
+static int may_reacquire(const struct seat *seat) {
+    struct client *client = seat->client;
+    int has_slept = is_reconnecting(client, seat->sent_at);
+    if (seat->claim->plain) return has_slept && seat->home && client->on_lost && !client->by_hand;
+    return has_slept || !seat->home || client->grace_s > 0 || was_suspended(seat);
+}
+
 static const char *expiry_reason(const struct seat *seat) {
     return seat->model == TRIAL         ? "the trial has ended"
            : seat->model == NODE_LOCKED ? "the license has expired"
            : seat->is_activation        ? "the activation must be renewed"
            : !seat->home                ? "the offline period has expired"
-           : was_suspended(seat) && seat->claim && !seat->claim->plain
+           : was_suspended(seat) && seat->claim && may_reacquire(seat)
                ? "this machine slept, or the program was stopped"
                : "no license server has renewed it in time";
 }
@@ -6259,9 +6268,7 @@ static const char *expiry_reason(const struct seat *seat) {
    lost, which cannot be undone. */
 static int check_held(struct seat *seat) {
     if (seat->state != HELD || clock_s() < seat->sent_at + seat->ttl) return seat->state == HELD;
-    if (seat->claim && !seat->claim->plain &&
-        (!seat->home || seat->client->grace_s > 0 || was_suspended(seat) ||
-         is_reconnecting(seat->client, seat->sent_at))) {
+    if (seat->claim && may_reacquire(seat)) {
         seat->state = LAPSED;
         seat->lapse = expiry_reason(seat);
         unlock_seat(seat);
@@ -11312,8 +11319,9 @@ static void reacquire_seat(struct seat *seat) {
     for (struct job *job = client->jobs; job; job = job->next)
         others += job->lapse && job->thread.runs && clock_s() < job->acquire.began + 1;
     if (others >= MAX_REACQUIRES) return;
-    struct job *job = new_job(seat->claim, seat->feature, client->grace_s);
+    struct job *job = new_job(seat->claim, seat->feature, seat->claim->plain ? 0 : client->grace_s);
     if (job) {
+        if (seat->claim->plain) job->acquire.booking = NULL;
         job->was_activated = seat->is_activation;
         /* A local license or a ticket that was withdrawn does not return with the network. */
         if (seat->home || (seat->model == OFFLINE && seat->ttl > 0))
@@ -12732,7 +12740,9 @@ int licraft_valid(licraft_seat *handle, licraft_error *why) {
     int valid = claim && check_all_held(claim);
     if (!claim) explain_stale_handle(handle, why);
     else if (!valid && !claim->why.code)
-        set_error(why, LICRAFT_UNAVAILABLE, "the seat request is still pending");
+        set_error(why, LICRAFT_UNAVAILABLE, "%s",
+                  claim->seats ? "the seat is being reacquired"
+                               : "the seat request is still pending");
     else if (why) *why = claim->why;
     unlock();
     return valid;

@@ -344,8 +344,10 @@ LICRAFT_API licraft_seat *licraft_checkout(licraft_client *client, const char *f
                                            licraft_error *error);
 
 /* Return 1 if the seat may be used now. Otherwise return 0 and put the reason in `why`. This never
-   contacts or waits for a server. Once a seat from licraft_checkout is invalid, it stays invalid. A
-   NULL seat is invalid. */
+   contacts or waits for a server. A NULL seat is invalid. Once a seat from licraft_checkout is
+   invalid, it stays invalid, with one exception: after the machine has slept, a client with
+   `on_lost` and without `by_hand` tries for a minute to reacquire it. Until then, `why` has the
+   code LICRAFT_UNAVAILABLE. */
 LICRAFT_API int licraft_valid(licraft_seat *seat, licraft_error *why);
 
 /* Return how many seconds the seat stays valid if it cannot be renewed. */

@@ -188,7 +188,9 @@ int licraft_valid(licraft_seat *handle, licraft_error *why) {
     int valid = claim && check_all_held(claim);
     if (!claim) explain_stale_handle(handle, why);
     else if (!valid && !claim->why.code)
-        set_error(why, LICRAFT_UNAVAILABLE, "the seat request is still pending");
+        set_error(why, LICRAFT_UNAVAILABLE, "%s",
+                  claim->seats ? "the seat is being reacquired"
+                               : "the seat request is still pending");
     else if (why) *why = claim->why;
     unlock();
     return valid;

@@ -176,8 +176,9 @@ static void reacquire_seat(struct seat *seat) {
     for (struct job *job = client->jobs; job; job = job->next)
         others += job->lapse && job->thread.runs && clock_s() < job->acquire.began + 1;
     if (others >= MAX_REACQUIRES) return;
-    struct job *job = new_job(seat->claim, seat->feature, client->grace_s);
+    struct job *job = new_job(seat->claim, seat->feature, seat->claim->plain ? 0 : client->grace_s);
     if (job) {
+        if (seat->claim->plain) job->acquire.booking = NULL;
         job->was_activated = seat->is_activation;
         /* A local license or a ticket that was withdrawn does not return with the network. */
         if (seat->home || (seat->model == OFFLINE && seat->ttl > 0))

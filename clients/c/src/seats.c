@@ -84,12 +84,21 @@ static void lose_seat(struct seat *seat, const char *reason) {
     end_claim(seat->claim);
 }
 
+/* Return whether to replace an expired seat. The blocking API does so only after a sleep, and only
+   if a callback tells the application when the seat is lost for good. */
+static int may_reacquire(const struct seat *seat) {
+    struct client *client = seat->client;
+    int has_slept = is_reconnecting(client, seat->sent_at);
+    if (seat->claim->plain) return has_slept && seat->home && client->on_lost && !client->by_hand;
+    return has_slept || !seat->home || client->grace_s > 0 || was_suspended(seat);
+}
+
 static const char *expiry_reason(const struct seat *seat) {
     return seat->model == TRIAL         ? "the trial has ended"
            : seat->model == NODE_LOCKED ? "the license has expired"
            : seat->is_activation        ? "the activation must be renewed"
            : !seat->home                ? "the offline period has expired"
-           : was_suspended(seat) && seat->claim && !seat->claim->plain
+           : was_suspended(seat) && seat->claim && may_reacquire(seat)
                ? "this machine slept, or the program was stopped"
                : "no license server has renewed it in time";
 }
@@ -98,9 +107,7 @@ static const char *expiry_reason(const struct seat *seat) {
    lost, which cannot be undone. */
 static int check_held(struct seat *seat) {
     if (seat->state != HELD || clock_s() < seat->sent_at + seat->ttl) return seat->state == HELD;
-    if (seat->claim && !seat->claim->plain &&
-        (!seat->home || seat->client->grace_s > 0 || was_suspended(seat) ||
-         is_reconnecting(seat->client, seat->sent_at))) {
+    if (seat->claim && may_reacquire(seat)) {
         seat->state = LAPSED;
         seat->lapse = expiry_reason(seat);
         unlock_seat(seat);

@@ -14,7 +14,7 @@ from contextlib import closing
 
 import pytest
 from integration.helpers import c_event_driver as c
-from integration.helpers.c_programs import MEMORY, NO_CURL, SHIFTED, build_once
+from integration.helpers.c_programs import MEMORY, NO_CURL, SHIFTED, CProgram, build_once
 from integration.helpers.client_fakes import FakePool, Hang, Reply
 from integration.helpers.client_responses import BEAT, GRANT, problem
 from support.polling import wait_for
@@ -170,6 +170,26 @@ def test_c_gives_a_stopped_process_no_minute(laptop, program):
     laptop.set_network("refused")
     laptop.let_pass(NIGHT_S, is_awake=True)
     assert program.held(wait_ms=10_000).code == c.LOST
+
+
+@pytest.mark.parametrize("event", ["sleep", "denial", "stop"])
+def test_c_calls_on_lost_only_if_the_seat_does_not_return_after_a_sleep(
+    laptop, event, monkeypatch, tmp_path_factory
+):
+    base = tmp_path_factory.getbasetemp()
+    built = build_once(base, "tests/commands.c", *MEMORY, NO_CURL, *SHIFTED)
+    monkeypatch.setenv("TEST_CLOCKS", str(laptop.path))
+    with closing(CProgram(built, [laptop.server.url])) as program:
+        assert program.do("checkout 0 cad") == "checkout 0"
+        laptop.set_network("login page")
+        laptop.let_pass(NIGHT_S, is_awake=event == "stop")
+        if event != "stop":
+            time.sleep(1.5)  # Several attempts fail.
+            assert program.do("valid 0") == "valid 0 0.0 the seat is being reacquired"
+            assert not program.lost
+            laptop.server.always = {GRANT: problem(409, "no_seats")} if event == "denial" else {}
+        wait_for(lambda: program.do("valid 0").startswith("valid 1") or program.lost, 30)
+        assert bool(program.lost) == (event != "sleep")
 
 
 def test_exec_without_grace_resumes_its_command(laptop):
