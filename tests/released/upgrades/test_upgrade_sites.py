@@ -1,4 +1,4 @@
-"""A parent and its site of 5a956fb1 are upgraded in either order, and work together in between."""
+"""A released parent and its site are upgraded in either order, and work together in between."""
 
 from concurrent.futures import ThreadPoolExecutor
 from datetime import date, timedelta
@@ -14,7 +14,7 @@ from released.upgrade_fixtures import PATIENCE_S, renew_all, run_released_pool, 
 from released.upgrade_fixtures import python as python
 from released.upgrade_fixtures import site as site
 
-pytestmark = [pytest.mark.gate, pytest.mark.parametrize("python", ["5a956fb1"], indirect=True)]
+pytestmark = pytest.mark.gate
 
 UNUSED = {"cad": 3, "units": 4}
 """What `hold_seats` leaves over."""
@@ -107,7 +107,10 @@ def upgrade(pool):
 
 
 @pytest.mark.parametrize("first", ["parent", "site"])
-def test_seats_are_held_and_counted_through_both_upgrades(parent, site, first):
+@pytest.mark.parametrize(
+    ("python", "old_version"), [("5a956fb1", 4), ("db725024", 8)], indirect=["python"]
+)
+def test_seats_are_held_and_counted_through_both_upgrades(parent, site, first, old_version):
     parent.wait_ready()
     site.wait_ready()
     vendor = Vendor(parent)
@@ -116,7 +119,7 @@ def test_seats_are_held_and_counted_through_both_upgrades(parent, site, first):
     held = hold_seats(parent, site)
     order = (parent, site) if first == "parent" else (site, parent)
     for upgraded, mesh_counts in zip(order, [(2, 5), (4, 3)], strict=True):
-        assert state_version(upgraded) == 4
+        assert state_version(upgraded) == old_version
         upgrade(upgraded)
         renew_all(site, "alpha", held[site])
         vendor.install(*mesh_counts)
