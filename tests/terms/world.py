@@ -354,6 +354,8 @@ class World:
                 # A smaller license takes a named user's place, and so the seat.
                 assert use in sleeping or self.mode == "named", f"lost: {result.code}"
                 self.uses = [each for each in self.uses if each is not use]
+                confirmation = CheckinRequest([use.token])
+                await self._call("checkin", self._server(use.pool), "checkin", confirmation)
             elif result and result.ttl:
                 use.token = result.token or use.token
                 if self.mode == "share":  # A sharer that reacquires its seat may join another.
