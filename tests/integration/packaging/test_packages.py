@@ -60,11 +60,18 @@ def test_dependency_versions_with_known_bugs_are_excluded(faulty):
     ],
 )
 def test_every_library_installs_without_a_compiler(platform, tmp_path):
+    config = ConfigParser()
+    config.read(ROOT / "setup.cfg")
+    extras = config["options.extras_require"]
+    requirements = tmp_path / "requirements.txt"
+    requirements.write_text(
+        config["options"]["install_requires"] + extras["ldap"] + extras["notify"]
+    )
     run(
         *(sys.executable, "-m", "uv", "pip", "install", "--dry-run", "--system-certs"),
         *(f"--python-platform={platform}", f"--target={tmp_path}", "--only-binary=:all:"),
         "--no-binary=pysyncobj",  # It is pure Python.
-        *("--constraints=.ci/constraints.txt", "-r", "setup.cfg", "--extra=ldap", "--extra=notify"),
+        *("--constraints=.ci/constraints.txt", f"--requirements={requirements}"),
     )
 
 
