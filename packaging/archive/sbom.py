@@ -54,7 +54,7 @@ class Embedded(NamedTuple):
 
 _GCC = "GPL-3.0-or-later WITH GCC-exception-3.1"
 _WEB_VERSION = r"-([\d.]+)\.\w+$"
-_OPENBLAS = r"/numpy\.libs/libscipy_openblas"
+_OPENBLAS = r"/numpy\.libs/(lib)?scipy_openblas"
 _C_CLIENT = r"/liblicraft\.\w+$|/licraft\.dll$|/licraft-go/[^/]+\.a$"
 _OTHERS = r"/LICENSE-others\.txt$"
 _MANUAL = r"^/licraft-manual-[^/]+/"
@@ -69,9 +69,9 @@ EMBEDDED = [
     Embedded("generic/http-parser", "MIT", r"/httptools/parser/url_parser\..*(so|pyd)$"),
     Embedded("generic/lapack", "BSD-3-Clause-Open-MPI", _OPENBLAS),
     Embedded("generic/libffi", "MIT", r"/_cffi_backend\."),
-    # On Windows, it is part of OpenBLAS's DLL.
-    Embedded("generic/libgfortran", _GCC, rf"/numpy\.libs/libgfortran|{_OPENBLAS}.*dll$"),
-    Embedded("generic/libquadmath", "LGPL-2.1-or-later", r"/numpy\.libs/libquadmath"),
+    # OpenBLAS contains the runtime of its Fortran compiler.
+    Embedded("generic/flang-rt", "Apache-2.0 WITH LLVM-exception", rf"{_OPENBLAS}.*dll$"),
+    Embedded("generic/libgfortran", _GCC, rf"{_OPENBLAS}.*so$"),
     Embedded("generic/libsodium", "ISC", r"/nacl/_sodium\.",
              r"``libsodium`` to ([\d.]*\d)", r"/pynacl-[^/]+/METADATA$"),
     Embedded("generic/libuv", "MIT", r"/uvloop/loop\..*so$", r"\0(1\.\d\d+\.\d+)\0"),
