@@ -24,6 +24,7 @@ FOUND = {
     "two sites": [1067],
 }
 """Seeds that exposed an excess which no other test of the gate shows."""
+FOUND_IN_ROTATIONS = {"shared": [20270108007]}
 EVERY = 50
 
 _list_combinations = CombinationRoom.list_combinations
@@ -72,7 +73,7 @@ def test_no_grant_in_a_random_history_exceeds_what_is_sold(kind):
 
 @pytest.mark.parametrize("kind", rotations.KINDS)
 def test_every_program_keeps_its_seat_through_a_key_rotation_and_failures(kind):
-    for seed in range(2):
+    for seed in (0, 1, *FOUND_IN_ROTATIONS.get(kind, ())):
         assert rotations.play(rotations.Cell(kind, seed)).grants.total() > rotations.SALES
 
 

@@ -407,7 +407,9 @@ class FailoverHandler:
             request = paid
         # If the old checkout may have been checked in, apply the policy as for a new request.
         is_reacquiring = self._sharing.end_state(fields) is not EndState.UNKNOWN
-        options = AdmissionOptions(is_reacquiring=is_reacquiring, lost=fields)
+        # Only a nonce gets new seats counted as proved. A sharer may have inherited that mark.
+        lost = fields if nonce else structs.replace(fields, is_proved=False, signer="")
+        options = AdmissionOptions(is_reacquiring=is_reacquiring, lost=lost)
         if fields.license_terms:
             code_filter = CodeFilter(fields.needs or None, succeeds=fields.license_terms)
             if product is not None and product.is_leveled and nonce:
