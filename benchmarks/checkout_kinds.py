@@ -31,14 +31,13 @@ gets about a third of the core, so only the ratios are meaningful. It also has a
 so that each user returns as soon as in the other rows, before the cached claim expires. Runs with a
 warm-up are three times as long. Every round starts new pools.
 
-`--archive DIR` puts an unpacked archive (`make archive`), with its own Python, in the place of this
-build, and compares only plain checkouts.
+If DIR is a virtual environment or an unpacked archive, the other build runs on the Python in it.
+`--compare` selects the rows. `--archive DIR` puts an unpacked archive (`make archive`) in the place
+of this build, and by default compares only plain checkouts.
 
 Usage: python -m benchmarks.checkout_kinds [--only proof leveled] [--https] [--seconds 1] [--runs 7]
-       [--against DIR [--archive DIR]] [--json FILE]
+       [--against DIR [--compare plain proof] [--archive DIR]] [--json FILE]
 """
-
-from __future__ import annotations
 
 import argparse
 import math
@@ -140,7 +139,7 @@ KINDS = {
     **_proxy_kinds("haproxy", "HAProxy"),
 }
 
-Results = dict[str, list[LoadResult]]
+type Results = dict[str, list[LoadResult]]
 """The runs of each kind and each control."""
 
 
@@ -234,7 +233,11 @@ class _Testbed:
             return
         environ = {}
         if kind.is_other_build and self._against:
-            environ = {"PYTHONPATH": str(self._against.resolve()), "PYTHONSAFEPATH": "1"}
+            other = self._against.resolve()
+            environ = {"PYTHONPATH": str(other), "PYTHONSAFEPATH": "1"}
+            if (program := other / "bin/licraft").exists() and not (other / "licraft").is_dir():
+                environ["PYTHONPATH"] = ""
+                setup = replace(setup, program=(str(program),))
         elif self._archive:
             setup = replace(setup, program=(str(self._archive.resolve() / "bin/licraft"),))
         with run_pinned_licraft(3, environ=environ, setup=setup) as served:
@@ -279,7 +282,13 @@ def measure(names: Sequence[str], seconds: float, runs: int, *, https: bool = Fa
 
 
 def compare_builds(
-    against: Path, seconds: float, runs: int, *, https: bool = False, archive: Path | None = None
+    against: Path,
+    seconds: float,
+    runs: int,
+    *,
+    names: Sequence[str] = _COMPARED_WITH_OTHER_BUILD,
+    https: bool = False,
+    archive: Path | None = None,
 ) -> Results:
     """Measure this build and another at the same time, on new pools in every round."""
     results: Results = {}
@@ -288,7 +297,7 @@ def compare_builds(
         print(f"comparing builds, round {number} of {runs}", file=sys.stderr)
         with ExitStack() as running:
             testbed = _Testbed(running, https, against, archive)
-            for name in ("plain",) if archive else _COMPARED_WITH_OTHER_BUILD:
+            for name in names:
                 trials = list(plan_build_comparison(name).items())
                 shuffler.shuffle(trials)
                 run_s = seconds if KINDS[name].is_cold else seconds * len(trials)
@@ -345,12 +354,19 @@ def _parse_options() -> argparse.Namespace:
         default=os.environ.get("BENCH_AGAINST") or None,
         help="directory of another build",
     )
+    parser.add_argument(
+        "--compare", nargs="+", choices=_COMPARED_WITH_OTHER_BUILD, help="rows for --against"
+    )
     parser.add_argument("--archive", type=Path, help="unpacked archive to compare with --against")
     options = parser.parse_args()
     if options.archive and not (options.against and (options.archive / "bin/licraft").exists()):
         parser.error("--archive needs an unpacked archive, and --against")
-    if options.against and not (options.against / "licraft").is_dir():
-        parser.error(f"--against: {options.against} contains no licraft package")
+    other = options.against
+    if other and not ((other / "licraft").is_dir() or (other / "bin/licraft").exists()):
+        parser.error(f"--against: {other} contains neither a licraft package nor bin/licraft")
+    options.compare = options.compare or (
+        ["plain"] if options.archive else _COMPARED_WITH_OTHER_BUILD
+    )
     for name in list(options.only):
         if (proxy := KINDS[name].proxy) and (options.https or not shutil.which(proxy)):
             print(f"left out: {name} needs {proxy}, and no --https", file=sys.stderr)
@@ -369,6 +385,7 @@ def main() -> None:
             options.against,
             options.seconds,
             options.runs,
+            names=options.compare,
             https=options.https,
             archive=options.archive,
         )

@@ -7,11 +7,10 @@ pool of three servers. Runs are interleaved and use cached bytecode, as an insta
 Ratios are of CPU time, to a Python program that makes one HTTPS request over a bare socket.
 
 --other names the Python of another installation of licraft, whose commands are then timed too.
+The last column is then the ratio of this installation's CPU time to the other's.
 
 Usage: python -m benchmarks.exec_time [--runs 30] [--other PYTHON] [--json FILE]
 """
-
-from __future__ import annotations
 
 import os
 import resource
@@ -46,7 +45,7 @@ with context.wrap_socket(socket.create_connection((host, port)), server_hostname
 _BASELINE = "Python, one HTTPS request"
 _TAB = {"_LICRAFT_COMPLETE": "bash_complete", "COMP_WORDS": "licraft ", "COMP_CWORD": "1"}
 
-Trial = Callable[[], tuple[float, float]]
+type Trial = Callable[[], tuple[float, float]]
 
 
 def measure(runs: int, other: Path | None) -> dict[str, list[tuple[float, float]]]:
@@ -62,8 +61,9 @@ def measure(runs: int, other: Path | None) -> dict[str, list[tuple[float, float]
         https = {"LICRAFT_CONNECTION": str(file)}
         trials = _create_trials(Path(sys.executable), http, https)
         if other:
-            more = _create_trials(other, http, https)
-            trials |= {f"{name}, other": trial for name, trial in more.items()}
+            # `make bench` selects this build by PYTHONPATH, which would hide the other one.
+            for name, trial in _create_trials(other, http, https, PYTHONPATH="").items():
+                trials |= dict.fromkeys((f"{name}, other", control_name(f"{name}, other")), trial)
         python = [sys.executable, "-I", "-c"]
         url = urlsplit(connection.servers[0])
         target = [str(secure.folder / "ca.crt"), str(url.hostname), str(url.port)]
@@ -74,17 +74,19 @@ def measure(runs: int, other: Path | None) -> dict[str, list[tuple[float, float]
         return {name: each[1:] for name, each in run_interleaved(trials, 1 + runs).items()}
 
 
-def _create_trials(python: Path, http: dict[str, str], https: dict[str, str]) -> dict[str, Trial]:
+def _create_trials(
+    python: Path, http: dict[str, str], https: dict[str, str], **variables: str
+) -> dict[str, Trial]:
     """Return the trials of the installation that `python` belongs to."""
     licraft = str(python.with_name("licraft"))
     lines = [f"exec {FEATURE} -- true", f"exec {FEATURE} --wait 60 -- true"]
     lines += ["status", f"free {FEATURE}"]
     commands = {f"licraft {line}": [licraft, *line.split()] for line in lines}
     commands["a program with a seat"] = [str(python), "-I", "-c", PROGRAM]
-    trials: dict[str, Trial] = {"licraft <Tab>": partial(_time_ms, [licraft], _TAB)}
+    trials: dict[str, Trial] = {"licraft <Tab>": partial(_time_ms, [licraft], _TAB | variables)}
     for name, command in commands.items():
-        trials[f"{name}, HTTP"] = partial(_time_ms, command, http)
-        trials[f"{name}, HTTPS"] = partial(_time_ms, command, https)
+        trials[f"{name}, HTTP"] = partial(_time_ms, command, http | variables)
+        trials[f"{name}, HTTPS"] = partial(_time_ms, command, https | variables)
     return trials
 
 
@@ -116,11 +118,14 @@ def main() -> None:
             f"{median(took for took, _ in runs):.0f}",
             f"{median(used_ms[name]):.0f}",
             str(compare(used_ms, name, _BASELINE)),
+            str(compare(used_ms, name, other)) if (other := f"{name}, other") in found else "",
         ]
         for name, runs in found.items()
+        if not name.endswith(control_name("other"))
     ]
     what = f"Milliseconds from start to exit, medians of {options.runs} interleaved runs:"
-    report_results(options, what, ["command", "wall time", "CPU time", "ratio"], rows, found)
+    heads = ["command", "wall time", "CPU time", "ratio", "to the other"]
+    report_results(options, what, heads, rows, found)
 
 
 if __name__ == "__main__":
