@@ -12,8 +12,6 @@ Both also run on Windows.
 and uninstalls it again, so use a disposable machine.
 """
 
-from __future__ import annotations
-
 import ctypes
 import os
 import re
@@ -31,15 +29,12 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack, chdir, closing, contextmanager, suppress
 from http.client import HTTPConnection
 from pathlib import Path
-from typing import TypeVar
 
 from licraft.cli.main import COMMANDS
 from licraft.cli.platforms import explain_unavailable
 from licraft.client import Client, NoSeatsAvailable
 from licraft.provisioning import windows_layout
 from licraft.util.exit_statuses import UNAVAILABLE, USAGE
-
-T = TypeVar("T")
 
 ROOT = Path(__file__).resolve().parents[1]
 SCRIPTS = sysconfig.get_path("scripts")
@@ -79,7 +74,7 @@ def run(
     return done.stdout.decode(errors="replace").replace("\r\n", "\n")
 
 
-def wait_for(condition: Callable[[], T | None], description: str) -> T:
+def wait_for[T](condition: Callable[[], T | None], description: str) -> T:
     """Poll until `condition` returns a true value, and return that value."""
     deadline = time.monotonic() + TIMEOUT_S
     while not (result := condition()):

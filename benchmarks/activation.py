@@ -7,8 +7,6 @@ nginx does. The service syncs every activation to disk before it responds.
 Usage: python -m benchmarks.activation [--keys 1000 100000] [--rounds 5] [--activations 200]
 """
 
-from __future__ import annotations
-
 import json
 import os
 import socket

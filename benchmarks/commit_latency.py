@@ -10,8 +10,6 @@ only replication is measured.
 Usage: python -m benchmarks.commit_latency [--seconds 3] [--runs 3] [--dir DIR] [--json FILE]
 """
 
-from __future__ import annotations
-
 import asyncio
 import statistics
 import sys

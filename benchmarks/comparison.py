@@ -13,8 +13,6 @@ Usage: python -m benchmarks.comparison [--tables production] [--only licraft pos
        [--connections 1 64] [--seconds 1] [--runs 7] [--out build/bench]
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import subprocess

@@ -12,8 +12,6 @@ spent on snapshot encoding and garbage collection.
 Usage: python -m benchmarks.idle [--seconds 60] [--commits 1000000] [--json FILE]
 """
 
-from __future__ import annotations
-
 import os
 import sys
 import tempfile

@@ -8,8 +8,6 @@ event-loop stall. A higher incarnation afterward shows that a server was marked 
 Usage: python -m benchmarks.large_restore [--offline 100000] [--runs 3] [--json FILE]
 """
 
-from __future__ import annotations
-
 import shutil
 import statistics
 import sys

@@ -18,8 +18,6 @@ Usage: python -m benchmarks.large_site [--features 5000] [--rules 5000] [--progr
        [--lease 3s] [--json FILE]
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import sys

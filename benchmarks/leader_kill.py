@@ -21,8 +21,6 @@ Usage: python -m benchmarks.leader_kill [--kills 100] [--clients 4] [--silent] [
        [--seed N] [--json FILE]
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools

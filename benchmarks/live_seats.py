@@ -14,8 +14,6 @@ Usage: python -m benchmarks.live_seats [--live 100000 300000] [--json FILE]
        python -m benchmarks.live_seats --renewed 1000000 [--seconds 10] [--json FILE]
 """
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import os

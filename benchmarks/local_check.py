@@ -6,8 +6,6 @@ signature, which later ones need not repeat. Imports and the creation of the cli
 Usage: python -m benchmarks.local_check [--runs 30] [--json FILE]
 """
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

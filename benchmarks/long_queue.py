@@ -8,8 +8,6 @@ ms.
 Usage: python -m benchmarks.long_queue [--waiting 10000] [--seconds 45] [--runs 3] [--json FILE]
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import resource

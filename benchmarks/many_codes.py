@@ -19,8 +19,6 @@ Usage: python -m benchmarks.many_codes [--codes 50 500] [--burst-codes 50] [--bu
        [--versions 5] [--runs 11] [--against DIR] [--json FILE]
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import json

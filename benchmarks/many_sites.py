@@ -9,8 +9,6 @@ or if a server uses a quarter of a core in normal operation or during the shorta
 Usage: python -m benchmarks.many_sites [--sites 500] [--servers 3] [--seconds 60] [--json FILE]
 """
 
-from __future__ import annotations
-
 import asyncio
 import resource
 import sys

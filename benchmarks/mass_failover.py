@@ -18,8 +18,6 @@ files than there are clients, some of them reconnect for every heartbeat: use `-
 Usage: python -m benchmarks.mass_failover [--clients 25000] [--processes 2] [--silent] [--limit]
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import signal
@@ -32,7 +30,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import httpx
 
@@ -48,8 +46,6 @@ from benchmarks.support.systems import (
     run_licraft_pool,
 )
 from licraft.system.server_process_names import parse_machine_name
-
-T = TypeVar("T")
 
 _PYTHON_CLIENTS = 36
 _MAX_CLIENTS = 200_000
@@ -189,7 +185,7 @@ def _count_on(machine: str, owners: dict[str, int]) -> int:
     return sum(count for name, count in owners.items() if parse_machine_name(name) == machine)
 
 
-def _wait_for(fetch: Callable[[], T], is_done: Callable[[T], bool]) -> T:
+def _wait_for[T](fetch: Callable[[], T], is_done: Callable[[T], bool]) -> T:
     deadline = time.monotonic() + _WITHIN_S
     while not is_done(found := fetch()):
         if time.monotonic() > deadline:

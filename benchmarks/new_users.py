@@ -19,8 +19,6 @@ fewer, memory is still growing.
 Usage: python -m benchmarks.new_users [--checkouts 1000000] [--json FILE]
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import shutil

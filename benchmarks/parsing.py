@@ -6,8 +6,6 @@ above its usual time; the exit status is 1 if a median exceeds its limit.
 Usage: python -m benchmarks.parsing [--runs 3] [--json FILE]
 """
 
-from __future__ import annotations
-
 import sys
 import time
 from collections.abc import Callable, Iterable, Iterator

@@ -12,8 +12,6 @@ clients. If the Go clients lagged by more than a second, the run has measured th
 Usage: python -m benchmarks.pool_outage [--holders 5000] [--waiters 1000] [--ttl 60] [--runs 3]
 """
 
-from __future__ import annotations
-
 import argparse
 import logging
 import statistics

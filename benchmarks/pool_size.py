@@ -8,8 +8,6 @@ smallest size.
 Usage: python -m benchmarks.pool_size [--most 1000000] [--rounds 9] [--json FILE]
 """
 
-from __future__ import annotations
-
 import gc
 import time
 from contextlib import AsyncExitStack

@@ -8,8 +8,6 @@ Usage: python -m benchmarks.processes [--processes 1 2] [--connections 2 8 64 51
        [--json FILE]
 """
 
-from __future__ import annotations
-
 import time
 from contextlib import ExitStack
 from dataclasses import asdict

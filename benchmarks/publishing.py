@@ -7,8 +7,6 @@ time per pool grows by more than half.
 Usage: python -m benchmarks.publishing [--pools 2000 20000] [--json FILE]
 """
 
-from __future__ import annotations
-
 import multiprocessing
 import os
 import subprocess

@@ -11,8 +11,6 @@ run. So does `make bench BENCH_AGAINST=DIR`.
 Usage: python -m benchmarks.reservations [--runs 3] [--held 50000] [--against DIR] [--json FILE]
 """
 
-from __future__ import annotations
-
 import os
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
@@ -38,7 +36,7 @@ _WARM_UP = 20
 _GOAL = 5
 _HOLDER = "holder"
 
-Samples = Mapping[str, Sequence[float]]
+type Samples = Mapping[str, Sequence[float]]
 """One build's bytes in each run, by the number of reservations, and for a plain holder."""
 
 

@@ -7,8 +7,6 @@ lost pool has a seat again.
 Usage: python -m benchmarks.restore [--runs 3] [--json FILE]
 """
 
-from __future__ import annotations
-
 import shutil
 import statistics
 import subprocess

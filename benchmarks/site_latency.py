@@ -8,8 +8,6 @@ alternate.
 Usage: python -m benchmarks.site_latency [--servers 3] [--checkouts 2000] [--runs 5] [--json FILE]
 """
 
-from __future__ import annotations
-
 import os
 import tempfile
 import time

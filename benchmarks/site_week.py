@@ -18,8 +18,6 @@ seats have their defaults. `--default-timers` keeps only the first change, and i
 Usage: python -m benchmarks.site_week [--seats N] [--days 7] [--seed 1] [--json FILE]
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import sys

@@ -11,8 +11,6 @@
 Usage: python -m benchmarks.sizing [--held 200000] [--runs 5] [--json FILE]
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re
@@ -53,7 +51,7 @@ _PROVED = Workload(users=2000, proofs=True)
 _HEADERS = 52
 """The size in bytes of a packet's IP and TCP headers, with timestamps."""
 
-Costs = dict[str, float]
+type Costs = dict[str, float]
 
 
 def measure_loaded_server(held: int, runs: int) -> Costs:

@@ -7,8 +7,6 @@ the pool's seats or two thirds. Lease renewals count as commits too.
 Usage: python -m benchmarks.storm [--clients 10000] [--runs 3] [--json FILE]
 """
 
-from __future__ import annotations
-
 import json
 import selectors
 import socket

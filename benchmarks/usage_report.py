@@ -6,8 +6,6 @@ the server and against a directory, and the web UI's request. Arguments after `-
 report instead, such as `checkouts --csv`.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

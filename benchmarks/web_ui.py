@@ -7,8 +7,6 @@ too high for 60 frames per second.
 Usage: python -m benchmarks.web_ui [--runs 3] [--json FILE]
 """
 
-from __future__ import annotations
-
 import sys
 from dataclasses import asdict, dataclass
 from importlib import import_module

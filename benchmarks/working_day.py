@@ -24,8 +24,6 @@ request fails outside the failover.
 Usage: python -m benchmarks.working_day [--users 5000] [--arrival 300] [--alone] [--json FILE]
 """
 
-from __future__ import annotations
-
 import random
 import sys
 import threading

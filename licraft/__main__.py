@@ -1,7 +1,5 @@
 """Entry point of the `licraft` command and of `python -m licraft`."""
 
-from __future__ import annotations
-
 import atexit
 import gc
 import sys

@@ -3,8 +3,6 @@
 pytest loads this plugin automatically wherever licraft is installed, so keep its imports light.
 """
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

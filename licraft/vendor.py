@@ -66,7 +66,6 @@ import warnings
 from collections.abc import Callable
 from datetime import UTC, datetime
 from functools import wraps
-from typing import ParamSpec
 
 from licraft.core.licenses.license import LicenseCode, LicenseFile
 from licraft.errors import LicenseError
@@ -108,10 +107,8 @@ __all__ = [
     "write_license_file",
 ]
 
-Terms = ParamSpec("Terms")
 
-
-def _wrap_with_license_warnings(make: Callable[Terms, str]) -> Callable[Terms, str]:
+def _wrap_with_license_warnings[**Terms](make: Callable[Terms, str]) -> Callable[Terms, str]:
     """Wrap a function that creates license codes, so that it warns about likely mistakes."""
 
     @wraps(make)

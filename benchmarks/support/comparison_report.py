@@ -1,7 +1,5 @@
 """Render the JSON results of the comparison benchmark as text and as a self-contained HTML page."""
 
-from __future__ import annotations
-
 import statistics
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from html import escape
@@ -11,7 +9,7 @@ from benchmarks.support.comparison_setups import BASELINE
 from benchmarks.support.controls import compare, control_name
 from benchmarks.support.reporting import format_table
 
-Document = dict[str, Any]
+type Document = dict[str, Any]
 _WIDTH = 860
 _LEFT = 210
 _RIGHT = 110

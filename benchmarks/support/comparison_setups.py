@@ -1,7 +1,5 @@
 """The systems that the comparison benchmark runs, and where each is favored or penalized."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass, replace

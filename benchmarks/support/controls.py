@@ -6,16 +6,11 @@ is reported. Each round runs all trials in a new order, and a ratio is the media
 within the rounds, so that a change in the machine's speed affects both sides alike.
 """
 
-from __future__ import annotations
-
 import random
 import sys
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from statistics import median
-from typing import TypeVar
-
-T = TypeVar("T")
 
 TOLERANCE = 0.10
 
@@ -38,7 +33,7 @@ def control_name(baseline: str) -> str:
     return f"{baseline}, control"
 
 
-def run_interleaved(trials: Mapping[str, Callable[[], T]], rounds: int) -> dict[str, list[T]]:
+def run_interleaved[T](trials: Mapping[str, Callable[[], T]], rounds: int) -> dict[str, list[T]]:
     """Run every trial once per round, in a shuffled order, and return the results of each."""
     results: dict[str, list[T]] = {name: [] for name in trials}
     shuffler = random.Random(0)

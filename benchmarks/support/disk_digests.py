@@ -5,8 +5,6 @@ The state's digest is recorded at every log index, so that servers can be compar
 behind.
 """
 
-from __future__ import annotations
-
 import asyncio
 import sys
 import time

@@ -3,8 +3,6 @@
 No rule or option applies to `FEATURE`, which stays a plain floating feature.
 """
 
-from __future__ import annotations
-
 import sys
 import time
 from collections.abc import Iterator, Mapping

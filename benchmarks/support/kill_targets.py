@@ -8,8 +8,6 @@ file is installed. The numbers are therefore written sequentially to the leader 
 so that its death stops the writes, and the probe for recovery changes nothing.
 """
 
-from __future__ import annotations
-
 import asyncio
 import base64
 from collections.abc import Collection, Iterable

@@ -3,8 +3,6 @@
 The clients are the Go program in `support/cycles`, a single process pinned to its own core.
 """
 
-from __future__ import annotations
-
 import fcntl
 import json
 import os

@@ -4,8 +4,6 @@ The state has 1,000 features and 9 servers. Only three servers take part, since 
 state matters for snapshots. The entries are lease renewals, the most common kind in a pool.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 from collections.abc import Iterator

@@ -4,8 +4,6 @@ Each pause is measured in wall time, which is what clients experience, and in th
 loop's thread. On a busy machine, only the wall time includes time spent on other processes.
 """
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import time

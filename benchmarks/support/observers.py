@@ -5,8 +5,6 @@ the intervals of `licraft/web/state.js` and `polling.js`. The web UI shows the l
 which it reloads after events: on a busy pool, that is as often as its debouncing allows.
 """
 
-from __future__ import annotations
-
 import threading
 from collections import Counter
 from collections.abc import Iterator

@@ -5,8 +5,6 @@ user alternates between pauses and sessions that need one seat. On any day, 5% o
 have one session outside office hours. A user whose request is denied skips that session.
 """
 
-from __future__ import annotations
-
 import heapq
 import math
 import random

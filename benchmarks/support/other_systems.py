@@ -4,8 +4,6 @@ They use Debian's defaults, except where a function says otherwise. Each keeps i
 temporary directory, and all servers of a system share one core.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import secrets

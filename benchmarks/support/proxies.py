@@ -4,8 +4,6 @@ Only the addresses, the certificate and the path prefix are changed, and request
 The proxy shares the clients' core, so the servers keep theirs.
 """
 
-from __future__ import annotations
-
 import os
 import socket
 import tempfile

@@ -4,8 +4,6 @@ Each member runs a benchmark function in its own process, and handles commands u
 `stop`. All members exit with the context manager that started them.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging
@@ -36,7 +34,7 @@ _LEADER_S = 30.0
 _STOP_S = 15.0
 _SWITCH_S = 0.0005
 
-CommandHandlers = Mapping[str, Callable[[], Awaitable[Any]]]
+type CommandHandlers = Mapping[str, Callable[[], Awaitable[Any]]]
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,7 +46,7 @@ class MemberConfig:
     directory: Path
 
 
-MemberMain = Callable[..., None]
+type MemberMain = Callable[..., None]
 """A member's entry point, called with its `MemberConfig`, its pipe and any extra arguments."""
 
 

@@ -4,8 +4,6 @@ Results from different machines or Python builds are not comparable, so every ta
 identifies both.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import math

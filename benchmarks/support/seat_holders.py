@@ -4,8 +4,6 @@
 Python client. `PythonHolders` runs a few dozen real clients as a cross-check.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 import math

@@ -5,8 +5,6 @@ by the rules of `planning` and `turns` in `licraft.server.sites`, for one featur
 and go at random.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import math
@@ -18,7 +16,6 @@ import zlib
 from collections import Counter
 from contextlib import suppress
 from datetime import UTC, datetime
-from typing import TypeVar
 
 import msgspec
 
@@ -56,8 +53,6 @@ from licraft.server.sites.usage_upload import IDLE_UPLOAD_S
 from licraft.server.usage.log_transfer import LogBatch, LogPosition
 from licraft.server.usage.site_log_files import encode_checkouts
 from licraft.util.clock import format_timestamp
-
-AnswerT = TypeVar("AnswerT", bound=msgspec.Struct)
 
 SEATS_IN_USE = 100
 """The average at each site. A session lasts an hour, so this is also the checkouts per hour."""
@@ -294,7 +289,9 @@ class SimulatedSite:
             except ParentError:
                 answer = None
 
-    async def _call(self, kind: str, request: SiteRequest, answer_type: type[AnswerT]) -> AnswerT:
+    async def _call[AnswerT: msgspec.Struct](
+        self, kind: str, request: SiteRequest, answer_type: type[AnswerT]
+    ) -> AnswerT:
         link = self._link
         self._counts[kind] = self._counts[kind] + 1
         request.instance = self._instance

@@ -3,8 +3,6 @@
 All files are in a temporary directory, and every process stops when its context manager exits.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import secrets

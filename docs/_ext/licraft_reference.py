@@ -1,7 +1,5 @@
 """A Sphinx extension that inserts generated reference text, and adapts help texts to HTML."""
 
-from __future__ import annotations
-
 import itertools
 import re
 

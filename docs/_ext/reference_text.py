@@ -5,8 +5,6 @@ literals. Run this file to update `command-list.rst`, which is checked in for re
 repository. The tests import it too, so it must not need Sphinx.
 """
 
-from __future__ import annotations
-
 import ast
 import inspect
 import json

@@ -4,8 +4,6 @@ Sphinx lists a page only if it contains every word of the query, and finds an in
 that contains the whole query, letter for letter. Keywords match in any order and any form.
 """
 
-from __future__ import annotations
-
 import re
 
 from docutils import nodes

@@ -4,8 +4,6 @@ The database is in the same directory, but only the service's machine creates it
 therefore copy a newer directory over the service's.
 """
 
-from __future__ import annotations
-
 import hmac
 import secrets
 from contextlib import suppress

@@ -3,8 +3,6 @@
 Events count in the order of their times, so it does not matter when or how often they arrive.
 """
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass, replace
 from datetime import date

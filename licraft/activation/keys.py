@@ -1,7 +1,5 @@
 """Activation keys, and the secrets in tickets. Both are derived from the service's secret."""
 
-from __future__ import annotations
-
 import hmac
 import html
 import re

@@ -1,7 +1,5 @@
 """Recognizing an activated machine, also after it was renamed or reinstalled."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 from licraft.activation.store import Activation

@@ -1,7 +1,5 @@
 """The customer's page. It needs no account or script, and the key is only ever in a form's body."""
 
-from __future__ import annotations
-
 from base64 import b64encode
 from datetime import date
 from hashlib import sha256

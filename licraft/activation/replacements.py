@@ -5,8 +5,6 @@ Each key is derived from the one before it and the service's secret. A replaceme
 after a restore therefore gives the same key.
 """
 
-from __future__ import annotations
-
 import struct
 from base64 import b32decode
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """What the vendor and its shop do: selling, renewing, canceling, refunding and replacing keys."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from datetime import UTC, date, datetime

@@ -1,7 +1,5 @@
 """What customers and their applications do: activating, renewing and releasing machines."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """The HTTP routes with which a shop sells, changes, replaces and reads keys."""
 
-from __future__ import annotations
-
 import hmac
 import re
 import secrets

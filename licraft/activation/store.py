@@ -5,8 +5,6 @@ the same time. Release 1.1 also interprets every row of `events`. Later data is 
 of its own.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import sqlite3

@@ -1,7 +1,5 @@
 """The service's HTTP server. A reverse proxy adds TLS and rate limits. Requests are not logged."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import re
@@ -9,7 +7,6 @@ import sqlite3
 from contextlib import closing, suppress
 from functools import partial
 from http import HTTPStatus
-from typing import TypeVar
 from urllib.parse import parse_qsl, unquote
 
 import h11
@@ -23,7 +20,6 @@ from licraft.schema.offline import ActivationRenewal, ActivationRequest, Offline
 
 log = logging.getLogger(__name__)
 
-T = TypeVar("T")
 
 MAX_REQUEST_BYTES = 32 * 1024
 _MAX_LINES = 1000
@@ -164,7 +160,7 @@ def _submit_form(service: ActivationService, body: bytes) -> Response:
     return _encode_page(status, page.render_machines(key, sale, machines, moves_left, alert))
 
 
-def _read(body: bytes, kind: type[T]) -> T:
+def _read[T](body: bytes, kind: type[T]) -> T:
     try:
         return msgspec.json.decode(body, type=kind)
     except (ValueError, RecursionError) as error:

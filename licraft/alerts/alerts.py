@@ -1,7 +1,5 @@
 """Functions that create and compare alerts. None of them depends on an alert's wording."""
 
-from __future__ import annotations
-
 import shlex
 from collections import defaultdict
 from collections.abc import Iterable, Sequence

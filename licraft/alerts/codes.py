@@ -1,7 +1,5 @@
 """The table of all alert codes. `docs/reference/alerts.rst` is generated from it."""
 
-from __future__ import annotations
-
 from dataclasses import KW_ONLY, dataclass
 
 from licraft.schema.pool import Severity, Topic

@@ -1,7 +1,5 @@
 """The wording of a failover record, for notifications, logs and the command line."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime, tzinfo
 
 from licraft.schema.failovers import ExpiredHolder, FailoverRecord

@@ -10,8 +10,6 @@ Never reword the templates in this file. No other module may parse an alert's te
 
 # ruff: noqa: E501
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """The alerts in a pool's status, including those that follow from its servers' states."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """The pool's health verdict, which `status`, `check`, `top` and the web UI all show."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import get_args
 

@@ -1,7 +1,5 @@
 """Authorizes requests by their access tokens, and identifies the caller for the audit log."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import hmac
@@ -59,7 +57,9 @@ class SharedTokens:
         return cls(admin=frozenset([admin]), client=frozenset([client]))
 
 
-_PendingRequest = tuple[AccessLevel, bytes | None, ExtraAllowedRoles, Callable[[Problem], Response]]
+type _PendingRequest = tuple[
+    AccessLevel, bytes | None, ExtraAllowedRoles, Callable[[Problem], Response]
+]
 """A running request's access rules, Authorization header and rejection response builder."""
 
 

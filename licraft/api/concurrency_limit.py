@@ -1,7 +1,5 @@
 """Limits how many responses of one route are being prepared at the same time."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Mapping
 from inspect import isawaitable

@@ -1,7 +1,5 @@
 """Handles `GET /v1/connection`, which returns the connection file for applications."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

@@ -6,8 +6,6 @@ cross-origin requests, which browsers allow only if the responses have CORS head
 page's origin (WHATWG Fetch, "CORS protocol").
 """
 
-from __future__ import annotations
-
 import asyncio
 import gzip
 import re

@@ -4,8 +4,6 @@ An old token is one that is still accepted but is being rotated out. Only reques
 have their caller recorded, so the tracking does not slow down other requests.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Mapping
 from dataclasses import replace

@@ -3,8 +3,6 @@
 An endpoint authorizes the request, decodes it, calls the route's handler and encodes the result.
 """
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import logging

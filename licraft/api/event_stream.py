@@ -3,8 +3,6 @@
 The details of audit events are hidden from callers that have only a client token.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Mapping
 
 from msgspec.structs import replace

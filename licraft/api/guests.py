@@ -5,8 +5,6 @@ it is added to these lists. An anonymized response is rebuilt from only those fi
 nobody.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from dataclasses import replace
 from inspect import isawaitable

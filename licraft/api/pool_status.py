@@ -1,7 +1,5 @@
 """Handles `GET /v1/pool`, redacting the response according to the caller's role."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from msgspec.structs import replace

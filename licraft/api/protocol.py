@@ -9,8 +9,6 @@ and a complete request with a cached header block is handled without parsing. Al
 parsed by `RequestParser` and handled one after another.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextvars
 import logging

@@ -3,8 +3,6 @@
 These are named administrators, who have personal tokens, and guests, who have no token.
 """
 
-from __future__ import annotations
-
 from contextvars import ContextVar
 from enum import Enum
 

@@ -1,10 +1,8 @@
 """The types that declare a route of the HTTP API. The routes themselves are in `routes`."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from licraft.api.access import AccessLevel
 from licraft.api.roles import ExtraAllowedRoles
@@ -17,8 +15,6 @@ from licraft.schema.sites import MAX_SITE_MESSAGE_BYTES, SiteMessage
 from licraft.schema.statement_files import StatementFile
 from licraft.server.admin.changes.backups import MAX_BACKUP_BYTES
 from licraft.server.license_server import LicenseServer
-
-_Body = TypeVar("_Body")
 
 _POSTS_FOR_READERS = ("preview_license", "preview_policy", "ask", "verify_statement")
 _GETS_NOT_FOR_READERS = ("saved", "server_log", "connection_file")
@@ -98,8 +94,8 @@ class Route:
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class RouteWithBody(Route, Generic[_Body]):
+class RouteWithBody[BodyT](Route):
     """A route with a request body. The type checker matches the handler against `request`."""
 
-    handler: Callable[[LicenseServer, _Body, Mapping[str, str]], object]
-    request: type[_Body] | None = None
+    handler: Callable[[LicenseServer, BodyT, Mapping[str, str]], object]
+    request: type[BodyT] | None = None

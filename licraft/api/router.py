@@ -1,7 +1,5 @@
 """Routes each request to an endpoint or to the web UI, and rejects unauthorized callers."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
@@ -39,7 +37,7 @@ _PARAMETER = re.compile(r"\\{(\w+)\\}")
 _SERVER_PREFIX = re.compile(r"/server-([^/]+)(/.*)")
 """A path that names the server that should respond, such as `/server-beta/v1/pool`."""
 
-_EndpointsByMethod = dict[str, Endpoint]
+type _EndpointsByMethod = dict[str, Endpoint]
 
 
 @dataclass(frozen=True, slots=True)

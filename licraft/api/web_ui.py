@@ -5,8 +5,6 @@ cache them forever and never mixes files from two releases. The web UI gets all 
 public HTTP API.
 """
 
-from __future__ import annotations
-
 import gzip
 import hashlib
 import re

@@ -3,8 +3,6 @@
 Each token has a name and a role.
 """
 
-from __future__ import annotations
-
 import click
 
 from licraft.cli.common.parameters.options import PoolOptions, with_pool_options

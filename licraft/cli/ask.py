@@ -1,7 +1,5 @@
 """`licraft ask`: send a release request to a user who holds a seat."""
 
-from __future__ import annotations
-
 from functools import partial
 
 import click

@@ -1,7 +1,5 @@
 """`licraft audit`: show the audit log of administrative changes and verify its integrity."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -20,7 +18,7 @@ if TYPE_CHECKING:
     from licraft.core.pool.audit import AuditGap, AuditRecord
     from licraft.schema.audit import AuditLine
 
-MissingRange = tuple[str, int, int]
+type MissingRange = tuple[str, int, int]
 """A file name, and the first and last numbers of a range of records missing from that file."""
 
 _MAX_LINE_BYTES = 16 * 1024

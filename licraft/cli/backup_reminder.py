@@ -4,8 +4,6 @@
 explain what restoring an older backup would break.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Sequence
 

@@ -1,7 +1,5 @@
 """`licraft booking`: book seats for a job before its applications start."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """`licraft check`: report a pool's new and resolved alerts, for cron and monitoring."""
 
-from __future__ import annotations
-
 import sys
 import time
 from concurrent.futures import ThreadPoolExecutor

@@ -1,7 +1,5 @@
 """`licraft checkout`: hold seats from the command line."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from queue import Empty, SimpleQueue
 from typing import TYPE_CHECKING

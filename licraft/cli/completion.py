@@ -3,8 +3,6 @@
 The lookup has a short timeout and fails silently.
 """
 
-from __future__ import annotations
-
 import contextlib
 import importlib
 import os

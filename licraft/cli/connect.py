@@ -1,7 +1,5 @@
 """`licraft connect`: test a connection file or a pool directory, and install it."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

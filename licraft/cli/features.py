@@ -1,7 +1,5 @@
 """`licraft features`: show seat counts for all features, or per server for one feature."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from fnmatch import fnmatchcase
 

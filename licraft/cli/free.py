@@ -1,7 +1,5 @@
 """`licraft free`: print the number of seats that are available now."""
 
-from __future__ import annotations
-
 from typing import Any
 from urllib.parse import quote, urlencode
 

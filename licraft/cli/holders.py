@@ -1,7 +1,5 @@
 """`licraft holders`: list the current checkouts and their holders."""
 
-from __future__ import annotations
-
 import click
 from msgspec import UNSET
 from msgspec.structs import replace

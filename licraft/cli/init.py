@@ -1,7 +1,5 @@
 """`licraft init`: create the configuration files of a new pool and print the next steps."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import replace
 from datetime import UTC, datetime

@@ -1,7 +1,5 @@
 """Legacy names of commands and options, which still work but are hidden from `--help`."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 OLD_COMMANDS = {

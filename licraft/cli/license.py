@@ -1,7 +1,5 @@
 """`licraft license`: request, show, verify, install, extend and compare license files."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 import re
@@ -796,7 +794,7 @@ _DIFF_HEADINGS = {
 }
 """The column heading for each field of a `license diff` row."""
 
-NamedFile = tuple[str, "LicenseFile"]
+type NamedFile = tuple[str, LicenseFile]
 
 
 def _print_differences(rows: Sequence[dict[str, object]]) -> None:

@@ -1,7 +1,5 @@
 """`licraft license refresh`: fetch the codes that the vendors have published for the pool."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """`licraft lmstat`: pool status in the format of FlexNet's `lmstat`."""
 
-from __future__ import annotations
-
 import platform
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, replace

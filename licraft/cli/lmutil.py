@@ -3,8 +3,6 @@
 When invoked through a link named after a subcommand, such as `lmstat`, it runs that subcommand.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Sequence
 from io import TextIOWrapper

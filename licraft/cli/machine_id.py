@@ -1,7 +1,5 @@
 """`licraft machine-id`: print the ID that a vendor needs for a node-locked license."""
 
-from __future__ import annotations
-
 import click
 
 from licraft.cli.common.parameters.input_files import reject_wrong_file

@@ -4,8 +4,6 @@ A command's module is imported only when the command runs, so that `licraft --he
 `licraft exec` loads no server code.
 """
 
-from __future__ import annotations
-
 import importlib
 import os
 import sys

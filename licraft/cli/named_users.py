@@ -1,7 +1,5 @@
 """`licraft named-users`: list, assign and remove the people who may use a feature."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial

@@ -1,7 +1,5 @@
 """`licraft notify`: make a license server send a test notification."""
 
-from __future__ import annotations
-
 import os
 import ssl
 import sys

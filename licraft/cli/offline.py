@@ -1,7 +1,5 @@
 """`licraft offline`: check out seats for use without a network, and check them in again."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """`licraft openapi`: print the OpenAPI specification of the HTTP API."""
 
-from __future__ import annotations
-
 import json
 
 import click

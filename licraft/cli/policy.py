@@ -1,7 +1,5 @@
 """`licraft policy`: manage access rules, and import them from other license managers."""
 
-from __future__ import annotations
-
 import re
 from contextlib import suppress
 from datetime import UTC, datetime

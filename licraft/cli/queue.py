@@ -1,7 +1,5 @@
 """`licraft queue`: list the requests that are waiting for seats, in the order of service."""
 
-from __future__ import annotations
-
 from functools import partial
 
 import click

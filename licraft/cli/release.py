@@ -1,7 +1,5 @@
 """`licraft release`: let users release their own seats, after a crash or on other machines."""
 
-from __future__ import annotations
-
 import time
 from typing import TYPE_CHECKING
 

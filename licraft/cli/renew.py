@@ -1,7 +1,5 @@
 """`licraft renew`: renew a pool's certificates, or replace its certificate authority."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """`licraft revoke`: let an administrator revoke checkouts."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import TYPE_CHECKING
 

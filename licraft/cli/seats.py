@@ -1,7 +1,5 @@
 """`licraft seats`: distribute seats among servers, retire seats, and set borrowing limits."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import click
@@ -16,7 +14,7 @@ from licraft.schema.fields import MAX_COUNT
 from licraft.util.plurals import format_count
 
 DEFAULT = "default"
-LimitValue = float | int | str | None
+type LimitValue = float | int | str | None
 
 
 def _make_borrowing_limit_parser(

@@ -1,7 +1,5 @@
 """`licraft status`: show the pool's alerts, servers and features on one screen."""
 
-from __future__ import annotations
-
 import os
 import time
 from contextlib import suppress

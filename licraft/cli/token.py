@@ -1,7 +1,5 @@
 """`licraft token`: rotate an access token without interrupting clients."""
 
-from __future__ import annotations
-
 import sys
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime, timedelta

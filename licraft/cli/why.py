@@ -3,8 +3,6 @@
 The explanation lists the current holders and suggests what the user can do.
 """
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING

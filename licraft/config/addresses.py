@@ -1,7 +1,5 @@
 """Parsing and classification of `host:port` network addresses."""
 
-from __future__ import annotations
-
 import ipaddress
 import re
 from typing import NamedTuple

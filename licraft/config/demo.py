@@ -4,8 +4,6 @@ The demo's own process kills and restarts servers. A server only tells its web U
 listens, and has no such route itself.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import TYPE_CHECKING
 

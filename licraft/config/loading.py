@@ -4,8 +4,6 @@ Files that the configuration refers to are not opened here, because the license 
 vendor's public key may not exist yet.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any

@@ -5,8 +5,6 @@ appears in the manual. A validator's ValueError text is shown after the word "ex
 message. All other messages come from the `validation` module.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import os
 import re

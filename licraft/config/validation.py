@@ -4,8 +4,6 @@ The messages are derived from the pydantic model in `settings`, so adding a key 
 requires no change here.
 """
 
-from __future__ import annotations
-
 import difflib
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence

@@ -6,8 +6,6 @@ same state. Rules never raise: a command that is invalid in the current state ch
 its outcome reports that.
 """
 
-from __future__ import annotations
-
 from copy import deepcopy
 from operator import attrgetter
 

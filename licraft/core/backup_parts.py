@@ -6,12 +6,9 @@ the features, contacts, LDAP groups, named users, pool-held seats, sites or book
 everything else.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
 from functools import partial
-from typing import TypeVar
 
 from licraft.core.codec import CodecError, decode_state, encode_state
 from licraft.core.licenses.named_users import NamedUser, NamedUserList, add_named_users
@@ -20,8 +17,6 @@ from licraft.core.pool.state import PoolState
 from licraft.core.seats.allocation_table import AllocationTable
 from licraft.core.seats.pool_held_seats import PoolHeldSeats
 from licraft.core.seats.quota import QuotaState
-
-T = TypeVar("T")
 
 PART_BYTES = 256 * 1024
 _PART_ITEMS = 1000
@@ -51,7 +46,7 @@ def split_backup(
     def with_named_users(feature: str, users: dict[str, NamedUser]) -> PoolState:
         return replace(empty, named_users={feature: NamedUserList(users=users)})
 
-    def cut(
+    def cut[T](
         items: Mapping[str, T], make: Callable[[dict[str, T]], PoolState], step: int = _PART_ITEMS
     ) -> Iterator[tuple[PoolState, bytes]]:
         keys = list(items)

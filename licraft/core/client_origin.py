@@ -1,7 +1,5 @@
 """Where a request came from. The pool stores this for seats that it judges again later."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 

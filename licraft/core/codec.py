@@ -6,8 +6,6 @@ name followed by that list. Dictionaries keep their insertion order, so servers 
 same log produce identical bytes.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import math
@@ -19,7 +17,7 @@ from datetime import date
 from enum import StrEnum
 from functools import cache
 from operator import attrgetter, call
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from licraft.core import state_version
 from licraft.core.client_identity import ClientIdentity
@@ -29,7 +27,6 @@ from licraft.core.pool.state import PoolState
 from licraft.core.prices import Product, ProductUse
 from licraft.core.rules import RULES
 
-T = TypeVar("T")
 _DECODE_ERRORS = (ValueError, TypeError, KeyError, OverflowError, RecursionError)
 _MAX_INTEGER = 10**300
 """Any integer below this bound converts to a float, so rules can safely multiply it by one."""
@@ -120,7 +117,7 @@ def _dump_json(value: Any) -> bytes:
     return _JSON.encode(value).encode()
 
 
-def _decode_version_prefixed_json(kind: type[T], data: bytes) -> T:
+def _decode_version_prefixed_json[T](kind: type[T], data: bytes) -> T:
     version = data[0] if data else 0
     if version == 0:
         raise CodecError("no version")
@@ -223,7 +220,7 @@ def _to_json_value(kind: Any, value: Any, version: int) -> Any:
     return value if write is None else write(value)
 
 
-def _from_json_value(kind: type[T], json_value: Any, version: int) -> T:
+def _from_json_value[T](kind: type[T], json_value: Any, version: int) -> T:
     """Build a value of type `kind` from parsed JSON. Raise if the JSON has the wrong shape."""
     return cast(T, _make_json_decoder(cast(Any, kind), version)(json_value))
 

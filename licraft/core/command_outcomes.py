@@ -1,7 +1,5 @@
 """Command outcomes, and the error codes with which requests are denied."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from enum import StrEnum
 

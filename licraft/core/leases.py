@@ -19,8 +19,6 @@ virtual machine, or is off by more than `drift`, a lease or a checkout can outla
 for it, and a seat can be in use twice.
 """
 
-from __future__ import annotations
-
 LEASES_PER_TTL = 4
 """The minimum `ttl`, in lease periods. Clients must be able to outlast a server failure.
 

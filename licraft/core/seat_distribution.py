@@ -1,7 +1,5 @@
 """Distribution of a feature's seats among servers, and its text form, "alpha:40^beta:30"."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 
 MAX_SEATS = 1_000_000

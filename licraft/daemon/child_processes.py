@@ -4,8 +4,6 @@ Each server runs in its own session, so Ctrl-C reaches only the parent, which th
 down cleanly. If the parent is killed, the servers exit too.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -4,8 +4,6 @@ Such servers could otherwise form their pool a second time, and grant every seat
 `licraft.provisioning.formed_marker` has the rule.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import logging

@@ -5,8 +5,6 @@ a symlink further up the path, which is how Kubernetes updates a secret. A threa
 so that the event loop neither waits for the file system nor wakes up while nothing changes.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import threading

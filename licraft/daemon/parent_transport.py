@@ -1,7 +1,5 @@
 """A site's HTTP connections to its parent, made with the client library's transport."""
 
-from __future__ import annotations
-
 import ssl
 
 from licraft.client.clock import boottime

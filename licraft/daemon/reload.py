@@ -6,8 +6,6 @@ that a hanging file system does not stall the event loop.
 This module also checks whether the server could restart with its current files.
 """
 
-from __future__ import annotations
-
 import asyncio
 import enum
 import errno
@@ -67,7 +65,7 @@ _ALERT_STEPS = {
 }
 """Maps reload steps to the step names that earlier releases expect in alerts."""
 
-_StepResult = tuple[str, str]
+type _StepResult = tuple[str, str]
 """The status of a reload step and its detail message."""
 
 

@@ -6,8 +6,6 @@ clients may have been using it for years. The SHA-256 digests of accepted tokens
 data directory, so that the exception survives a restart.
 """
 
-from __future__ import annotations
-
 import hashlib
 import logging
 import os
@@ -32,7 +30,7 @@ ROLES = ("admin", "client")
 _ACCEPTED_NAME = "accepted-tokens"
 _TOKEN_PATTERN = re.compile(r"[\w-]{32,}")
 
-TruncationCheck = Callable[[str, Sequence[str]], bool]
+type TruncationCheck = Callable[[str, Sequence[str]], bool]
 """Given the text of a token file and the tokens in use, returns whether the text is incomplete."""
 
 

@@ -4,8 +4,6 @@ Every request gets `no_quorum`, after which clients of all releases keep their s
 another server. The response needs no access token, so it names no path.
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 import ssl

@@ -8,8 +8,6 @@ Windows waits only 30 s for this process to connect, so keep the imports minimal
 repeat a start that has failed. A task does that after each boot, with `--start-if-missed`.
 """
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

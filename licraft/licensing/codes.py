@@ -8,8 +8,6 @@ well-formed code, the `trusted` attribute says whether a trusted vendor signed i
 and pool bindings are checked in `core.licenses.license`.
 """
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import json

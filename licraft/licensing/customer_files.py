@@ -4,8 +4,6 @@ A file has all of the customer's current codes, so that it can replace any earli
 and pools read different formats, so a customer gets one file for all machines and one per pool.
 """
 
-from __future__ import annotations
-
 import hashlib
 import re
 from collections.abc import Callable, Iterable, Iterator, Sequence

@@ -1,7 +1,5 @@
 """The names and email addresses of a vendor's customers."""
 
-from __future__ import annotations
-
 import re
 
 from licraft.errors import LicenseError

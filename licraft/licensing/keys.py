@@ -5,8 +5,6 @@ can also read. A few lines of description precede the PEM block. Private keys ne
 message or a repr.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 import re

@@ -1,7 +1,5 @@
 """The faults that prevent a pool's license from being built or installed."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import replace
 from datetime import date, timedelta

@@ -19,8 +19,6 @@ codes. Both raise a one-line LicenseError that lists the first ten errors with t
 Reading the largest allowed file takes up to a second, so servers do it outside their event loop.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace

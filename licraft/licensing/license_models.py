@@ -4,8 +4,6 @@ A code with `machine` or `trial_days` is a *local* license, which an application
 other fields are for pools. `docs/sell/license-models.rst` describes the models for vendors.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from contextlib import suppress
 from typing import Any

@@ -1,7 +1,5 @@
 """Reading the output of `licraft license request`: as text or JSON, quoted or rewrapped."""
 
-from __future__ import annotations
-
 import json
 import re
 

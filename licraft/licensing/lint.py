@@ -6,8 +6,6 @@ are warnings. `lint_license_code` checks a single code when its vendor creates i
 and before a server installs codes.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterator, Sequence
 from datetime import date

@@ -4,8 +4,6 @@ A code cannot be revoked, and a term that is left out is unlimited. A column or 
 is uncertain is therefore an error, and is never guessed. Only the vendor can have it skipped.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections import Counter

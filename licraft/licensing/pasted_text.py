@@ -4,8 +4,6 @@
 that the recovered text is correct.
 """
 
-from __future__ import annotations
-
 import re
 
 from licraft.errors import LicenseError

@@ -6,6 +6,7 @@ histories of each pool key, so it notices when the instance behind a key has cha
 not signed and customers do lose pools, so a change only ever causes a warning.
 """
 
+# Without this, the annotation of the field `date` would mean that field, and not the class.
 from __future__ import annotations
 
 import re

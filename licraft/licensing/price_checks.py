@@ -5,8 +5,6 @@ do not arise as time passes, so a license that was installed once can be restore
 Units that have expired or are too few therefore cause only a warning.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from datetime import date

@@ -4,8 +4,6 @@ A signed price has one spelling, so that programs in any language can read it. W
 is converted to that spelling first, by `normalize_price` and `normalize_level`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Mapping
 from itertools import pairwise

@@ -1,7 +1,5 @@
 """Decides which codes of the sales register a vendor publishes for each pool."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 

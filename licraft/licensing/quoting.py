@@ -4,8 +4,6 @@ A license file is untrusted input. A message that quotes it must not contain lin
 escape sequences, or be long enough to flood a log.
 """
 
-from __future__ import annotations
-
 import unicodedata
 
 from licraft.util.plurals import format_count

@@ -1,7 +1,5 @@
 """Recognition of what a vendor has sent: a license file or license codes, alone or in a message."""
 
-from __future__ import annotations
-
 import re
 from contextlib import suppress
 from dataclasses import dataclass

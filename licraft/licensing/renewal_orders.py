@@ -1,7 +1,5 @@
 """Compares the order for a renewal with a code that may already fulfill it."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from contextlib import suppress
 from datetime import date

@@ -3,8 +3,6 @@
 A code must name all its unexpired predecessors, and released servers limit the option's length.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from datetime import date
 

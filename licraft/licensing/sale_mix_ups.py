@@ -4,8 +4,6 @@ The register knows a customer only by name, and sends all of that name's codes t
 Two buyers with one name, or a cell copied from the wrong row, would misdirect a license.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Iterator

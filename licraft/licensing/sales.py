@@ -5,8 +5,6 @@ Repeating an order returns the code that was issued before. A code can be replac
 an upgrade, only once. The `sales_register` module stores the sales in a file.
 """
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import math

@@ -6,8 +6,6 @@ update locks the register, writes a temporary file and renames it, so after a cr
 either all new rows or none.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import sys

@@ -5,8 +5,6 @@ columns and titles, and sort the rows. Columns are therefore located by their he
 follow the file's existing format. The bytes of existing rows are never changed.
 """
 
-from __future__ import annotations
-
 import codecs
 import csv
 import io

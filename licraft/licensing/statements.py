@@ -3,8 +3,6 @@
 `docs/reference/license-formats.rst` has the format.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import re

@@ -4,8 +4,6 @@ A term that is left out of a replacement is unlimited, and a code cannot be revo
 therefore see every widened term before they send the code.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Sequence
 from datetime import date

@@ -6,8 +6,6 @@ takes seconds, so only `licraft vendor inspect` does it, never a server. It does
 who would need a signed code with all but one character correct.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from string import ascii_letters, digits
 

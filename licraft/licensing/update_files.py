@@ -8,8 +8,6 @@ keys, so a listing or a mirror of the directory reveals no customer and no order
 proves nothing about the author, because the pool key is no secret. Only the codes' signatures do.
 """
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import hmac

@@ -1,7 +1,5 @@
 """Analysis of which current seat holders a policy would deny or cut off."""
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass

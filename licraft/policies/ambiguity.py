@@ -7,8 +7,6 @@ A later release cannot reinterpret the wording instead: servers on different rel
 disagree, and an installed policy would change its behavior.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterator, Mapping
 from ipaddress import ip_interface

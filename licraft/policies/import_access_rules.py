@@ -5,8 +5,6 @@ not included is denied too. A line may apply to only one of a feature's licenses
 users that it denies may still get a seat through another license.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator
 from dataclasses import replace

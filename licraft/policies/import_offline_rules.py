@@ -4,8 +4,6 @@ Several lines combine to form a feature's rules: who may check out seats for off
 long, and how many. As with other INCLUDE lines, including some users denies all others.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from functools import partial

@@ -1,7 +1,5 @@
 """The result of importing another license manager's file, and its rendering as a policy."""
 
-from __future__ import annotations
-
 import json
 import re
 import textwrap

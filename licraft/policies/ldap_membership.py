@@ -1,7 +1,5 @@
 """Lookup of the LDAP groups that a client's user belongs to."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import replace
 

@@ -5,8 +5,6 @@ feature list (see `rule_index`) is therefore analyzed once, and each feature is 
 the groups that apply to it.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import accumulate

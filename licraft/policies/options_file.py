@@ -7,8 +7,6 @@ case open, this module picks a meaning and says so in the import report. A ban t
 converted applies to everyone, so that it never becomes a permission.
 """
 
-from __future__ import annotations
-
 import re
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence

@@ -26,8 +26,6 @@ matching limits apply. An invalid rule is reported in `Policy.errors` and ignore
 rules still apply. `licraft.policies.rule` defines every rule type.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
@@ -129,7 +127,7 @@ class QuotaDemand:
         return not (is_for_license or self.product) and 0 < len(self.keys) == len(dict(self.limits))
 
 
-SoldProducts = Sequence[tuple[str, Price]]
+type SoldProducts = Sequence[tuple[str, Price]]
 """The products without seats of their own that a counted feature pays for first."""
 
 

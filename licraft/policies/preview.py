@@ -3,8 +3,6 @@
 `licraft policy check` and the HTTP API use it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from datetime import datetime
 

@@ -7,8 +7,6 @@ one that matches a client applies; `allow` and `deny` are treated as one verb fo
 limits apply, and all reservations hold seats back.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from datetime import tzinfo

@@ -5,8 +5,6 @@ wildcard patterns are matched once per feature, and features that match the same
 one list of rules.
 """
 
-from __future__ import annotations
-
 import re
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator, Sequence

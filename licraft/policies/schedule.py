@@ -6,8 +6,6 @@ days: mon-fri
 hours: 8:00-18:00
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass

@@ -5,8 +5,6 @@ seats, or are denied if `seats` is 0. A member prefixed with `!` is also denied.
 of a line match a user, the first one applies. Lines that start with `#` are comments.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 from itertools import groupby

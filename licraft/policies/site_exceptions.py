@@ -3,8 +3,6 @@
 The table in the manual has the same rows, and commands announce them in the same words.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from enum import Enum
 

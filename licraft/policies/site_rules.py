@@ -1,7 +1,5 @@
 """How a parent pool's policy applies at its sites, which cannot count for the whole company."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
 from datetime import datetime
 from functools import cached_property

@@ -8,8 +8,6 @@ if the sets intersect. A group with a thousand members is therefore as fast to c
 name.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """The features that a FlexNet or RLM license file names, which limit an imported options file."""
 
-from __future__ import annotations
-
 import re
 
 _LICENSE_LINE = re.compile(

@@ -5,8 +5,6 @@ such as `.*-.*-.*x` tries every way to split a name, which can take minutes. `fn
 the first match for each part of the pattern and never backtracks.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from fnmatch import translate

@@ -4,8 +4,6 @@ An archive has only directories and regular files. Its checksums cover all of th
 keys, so that a vendor can add a key to a finished archive.
 """
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 

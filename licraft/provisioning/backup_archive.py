@@ -4,8 +4,6 @@ In the archive, `pool/` holds the files of the pool directory, `saved/` holds th
 the running servers, and `saved/usage/` holds the usage log, which may be larger than memory.
 """
 
-from __future__ import annotations
-
 import gzip
 import hashlib
 import os
@@ -101,7 +99,7 @@ def read_archive(path: Path) -> BackupArchive:
     return archive
 
 
-def read_usage_chunks(path: Path) -> Generator[bytes, None, None]:
+def read_usage_chunks(path: Path) -> Generator[bytes]:
     """Yield a backup's usage log in chunks of whole lines, for upload to a server.
 
     Each chunk is small enough for one HTTP request.

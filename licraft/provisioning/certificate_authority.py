@@ -4,8 +4,6 @@ The servers of a pool trust only this CA, and identify each other by the server 
 certificate. Keys are EC P-256. Certificates and keys are passed around as PEM text.
 """
 
-from __future__ import annotations
-
 import ipaddress
 from collections.abc import Sequence
 from dataclasses import dataclass, field

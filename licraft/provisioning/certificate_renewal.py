@@ -5,8 +5,6 @@ copies remain valid until they expire. When the CA is replaced, the new CA signs
 certificates only after the clients have received it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from datetime import datetime

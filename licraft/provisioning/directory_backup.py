@@ -1,7 +1,5 @@
 """Backup and restore of the files in a pool directory."""
 
-from __future__ import annotations
-
 import os
 import stat
 import sys

@@ -1,7 +1,5 @@
 """The connection to a pool, as its pool directory describes it."""
 
-from __future__ import annotations
-
 import re
 from contextlib import suppress
 from datetime import UTC, datetime

@@ -1,7 +1,5 @@
 """Detection of certificates that licraft has not issued, and therefore must not replace."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from pathlib import Path
 

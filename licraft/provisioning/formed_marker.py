@@ -6,8 +6,6 @@ administrator's decision to start without that data. A marker names the permit t
 so a server never needs to delete either file, and both can be in a read-only directory.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Sequence
 from contextlib import suppress

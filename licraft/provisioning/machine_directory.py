@@ -3,8 +3,6 @@
 Users may pass through the directory to reach `licenses`, but may not list it.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import stat

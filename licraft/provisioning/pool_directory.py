@@ -1,7 +1,5 @@
 """Access to the pool directory, where an administrator keeps the files of all servers."""
 
-from __future__ import annotations
-
 import os
 import re
 import secrets

@@ -5,8 +5,6 @@ overwritten, with two exceptions: a new HTTPS certificate replaces the old one, 
 is added to the existing configuration files. Private keys and tokens are created with mode 0600.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -4,8 +4,6 @@
 directory has a symlink to it, and the Debian package installs it.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 _UNIT = Path(__file__).with_name("licraft.service")

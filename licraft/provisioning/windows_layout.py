@@ -1,7 +1,5 @@
 """Where `licraft setup` installs a server on Windows, and who may access each directory."""
 
-from __future__ import annotations
-
 import os
 import struct
 from pathlib import Path

@@ -9,8 +9,6 @@ This list is used only for connections. Quorums are based on the membership chan
 has applied from the log.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterable, Mapping
 from pathlib import Path

@@ -7,8 +7,6 @@ in `licraft.testing` runs the same code in virtual time.
 For background, see PySyncObj defect S9 in `docs/internals/engine.rst`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from licraft.replication.journal import DurableJournal

@@ -7,8 +7,6 @@ neither a partitioned server nor one broken connection can depose a leader.
 For background, see PySyncObj defect L4 in `docs/internals/engine.rst`.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 

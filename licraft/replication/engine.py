@@ -4,8 +4,6 @@ The rest of licraft depends only on `Engine`, so another implementation can repl
 `licraft.testing.ScriptedEngine` does in tests.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Protocol

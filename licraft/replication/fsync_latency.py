@@ -1,7 +1,5 @@
 """Statistics on how long it takes to fsync the Raft journal to disk."""
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections import deque
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Reads a stopped server's state as its next start would, without changing any file."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from licraft.replication.data_directory import SystemDisk

@@ -4,8 +4,6 @@ Unreadable bytes at the end of the journal look the same either way. No write is
 shutdown, though, so that shutdown is recorded in a separate file.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import struct

@@ -10,8 +10,6 @@ Two data directories are therefore never the same node, even if both claim the s
 Server names cannot contain the separator, so older releases reject such a peer as unknown.
 """
 
-from __future__ import annotations
-
 import re
 import secrets
 from dataclasses import dataclass

@@ -15,8 +15,6 @@ majorities in use overlap:
 leaving is a learner: it receives the log but does not vote. PySyncObj calls this a read-only node.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable
 

@@ -5,8 +5,6 @@ in nfs(5)). However, a running server writes to its journal constantly, and othe
 observe those writes.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 import time

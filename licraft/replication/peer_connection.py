@@ -5,8 +5,6 @@ and its body. Each side first sends a hello frame (`peer_messages.PeerHello`). U
 are limited to 1 KiB.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import ssl

@@ -1,7 +1,5 @@
 """The certificates with which servers authenticate each other: loading and validation."""
 
-from __future__ import annotations
-
 import ssl
 from collections.abc import Collection
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Diagnosis of why a peer is not connected, worded for administrators."""
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 from collections.abc import Awaitable

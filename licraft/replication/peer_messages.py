@@ -12,12 +12,10 @@ of a snapshot chunk (S8). The two pre-vote messages are also additions (L4).
 Other releases depend on each type's tag and field order, so neither may ever change.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from functools import reduce
 from operator import or_
-from typing import Annotated, Any, NamedTuple, TypeAlias
+from typing import Annotated, Any, NamedTuple
 
 import msgspec
 from msgspec import Meta, Struct
@@ -41,10 +39,10 @@ NO_OP = 1
 MEMBERSHIP_CHANGE = 4
 """The type byte of a membership change. PySyncObj's own types 2 and 3 are pickled and rejected."""
 
-Message: TypeAlias = dict[str, Any]
-RaftEntry: TypeAlias = tuple[bytes, int, int]
+type Message = dict[str, Any]
+RaftEntry = tuple[bytes, int, int]
 """A log entry as PySyncObj stores it: (type byte and command, index, term)."""
-SnapshotId: TypeAlias = tuple[int, int]
+SnapshotId = tuple[int, int]
 """Index and term of the last entry that a snapshot covers."""
 
 Count = Annotated[int, Meta(ge=0, le=2**63 - 1)]

@@ -12,8 +12,6 @@ which the engine calls before and after it syncs its journal. All other frames a
 next `flush`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import ipaddress
@@ -22,7 +20,6 @@ import random
 import ssl
 from collections.abc import Callable, Mapping
 from pathlib import Path
-from typing import TypeVar
 from weakref import WeakSet
 
 from licraft.errors import PeerUnreachable, SettingsError
@@ -50,8 +47,6 @@ PROBE_INTERVAL_S = 3.0
 RETRY_S = (0.1, 1.0)
 RECONNECT_INTERVAL_S = 1.0
 """The pause between reconnections after the certificates have changed."""
-
-P = TypeVar("P", bound=asyncio.Protocol)
 
 
 class PeerTransport(Transport):  # type: ignore[misc]  # PySyncObj has no types
@@ -491,7 +486,9 @@ class PeerTransport(Transport):  # type: ignore[misc]  # PySyncObj has no types
         _, connection = await self._dial(server, lambda: PeerConnection(self, server, check=check))
         return connection
 
-    async def _dial(self, server: str, protocol: Callable[[], P]) -> tuple[asyncio.Transport, P]:
+    async def _dial[P: asyncio.Protocol](
+        self, server: str, protocol: Callable[[], P]
+    ) -> tuple[asyncio.Transport, P]:
         """Connect to a server within `CONNECT_S`, excluding DNS lookups. May raise OSError.
 
         For background, see PySyncObj defect L7 in `docs/internals/engine.rst`.

@@ -5,8 +5,6 @@ of the library. The version is therefore pinned, every name is checked at startu
 `tests/contract/` verifies the behavior that the workarounds rely on.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import enum

@@ -6,8 +6,6 @@ synced, and then the resulting messages are sent. Disk I/O runs in a separate th
 delays the log but does not block the server.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging
@@ -58,7 +56,7 @@ __all__ = ["EngineConfig", "FatalHandler", "PeerCredentials", "PySyncObjEngine",
 
 log = logging.getLogger(__name__)
 
-FatalHandler = Callable[[BaseException], None]
+type FatalHandler = Callable[[BaseException], None]
 TICK_S = 0.02
 MAX_IDLE_S = 1.0
 """The longest time between two checks for due work. New work wakes the engine earlier."""

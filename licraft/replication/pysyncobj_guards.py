@@ -9,8 +9,6 @@ The filters rely on two properties of Raft: a leader's log contains every commit
 completeness), and two logs that share an entry also share all earlier entries (log matching).
 """
 
-from __future__ import annotations
-
 import math
 import random
 from collections.abc import Callable, Mapping

@@ -16,8 +16,6 @@ bytes (`core.codec`), and `core.apply` dispatches on that type. `core.log.comman
 operations.
 """
 
-from __future__ import annotations
-
 from pysyncobj import SyncObjConsumer, replicated
 
 from licraft.errors import InvariantBroken

@@ -10,8 +10,6 @@ The file `snapshot` has this layout, with big-endian numbers:
 For background, see PySyncObj defects L3 and S8 in `docs/internals/engine.rst`.
 """
 
-from __future__ import annotations
-
 import hashlib
 import logging
 import struct
@@ -115,7 +113,7 @@ def decode_snapshot(content: bytes, pool: str) -> Snapshot:
     return Snapshot(header.pool, tuple(header.cluster), header.last, header.previous, state)
 
 
-BackgroundWriter = Callable[[Callable[[], bytes]], "Future[bytes]"]
+type BackgroundWriter = Callable[[Callable[[], bytes]], Future[bytes]]
 """Writes a snapshot in another thread, and returns a future for the file's content."""
 
 

@@ -1,7 +1,5 @@
 """The list of the individual checkouts of a period, for `licraft report checkouts`."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime, timedelta
 from itertools import pairwise
 from sys import intern

@@ -1,7 +1,5 @@
 """The report of denied requests in a period, grouped by feature, product, user, host and reason."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from datetime import UTC, datetime
 from itertools import count

@@ -5,8 +5,6 @@ the log is incomplete. A statement is the basis of an invoice. It counts only th
 log has evidence, and declares the rest as gaps.
 """
 
-from __future__ import annotations
-
 from array import array
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping

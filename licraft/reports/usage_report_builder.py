@@ -5,8 +5,6 @@ summary go to `UsageTables`. Its other events go to `CheckoutReplay`, which adds
 span several summaries, moved between servers, were repriced, or have no recorded start or end.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence

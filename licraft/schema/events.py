@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from enum import Enum
+from enum import StrEnum
 
 from msgspec import Struct
 
@@ -18,14 +18,12 @@ BOOKING_PREFIX = "booking/"
 """Starts the ID, `booking/JOB/...`, of a brief checkout that gathers the seats of a booking."""
 
 
-class EventKind(str, Enum):
+class EventKind(StrEnum):
     """The kind of an event. New kinds may be added, but existing kinds are never renamed."""
 
     # `docs/reference/http.rst` documents all kinds. `RARE` in `licraft/web/stream.js` lists the
     # kinds that the web UI still shows when there are many events. A release decodes any unknown
     # kind as OTHER.
-
-    __str__ = str.__str__
 
     GRANTED = "granted"
     RETURNED = "returned"

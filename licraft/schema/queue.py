@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from enum import Enum
+from enum import StrEnum
 
 from msgspec import UNSET, Struct, UnsetType
 
@@ -10,10 +10,8 @@ from licraft.schema.checkouts import ClientInfo, FeatureCount
 from licraft.schema.unreached_sites import UnreachedSite
 
 
-class WaitReason(str, Enum):
+class WaitReason(StrEnum):
     """The reason why a queued request has to wait."""
-
-    __str__ = str.__str__
 
     SEATS = "seats"
     """The request needs free seats, which go to earlier requests first."""

@@ -4,8 +4,6 @@ Each group depends only on the groups above it in this file. HTTP routes reach a
 its group, as in `server.admin.change_handlers.drain(...)`.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from functools import partial

@@ -1,7 +1,5 @@
 """The startup configuration of one license server."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The dependencies shared by all server components."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from dataclasses import dataclass, field

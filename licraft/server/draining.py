@@ -6,8 +6,6 @@ continues to renew checkouts, so no client loses a seat. When the server resumes
 redistributed. A witness is drained permanently.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable, Iterator, Sequence

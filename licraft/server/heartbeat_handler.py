@@ -4,8 +4,6 @@ Extra checks, such as those needed while the server is draining, are added to th
 while they apply, so that normal heartbeats stay fast.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable
 
 from licraft.schema.checkouts import HeartbeatRequest
@@ -14,7 +12,7 @@ from licraft.server.checkout.heartbeat import HeartbeatsResult
 from licraft.server.consensus.server_lease import ServerLease
 from licraft.server.draining import ServerDrainer
 
-_Result = HeartbeatsResult | Awaitable[HeartbeatsResult]
+type _Result = HeartbeatsResult | Awaitable[HeartbeatsResult]
 
 
 class HeartbeatHandlerSelector:

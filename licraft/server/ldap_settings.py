@@ -1,7 +1,5 @@
 """Construction of a server's LDAP directory from its `ldap` settings."""
 
-from __future__ import annotations
-
 import logging
 
 from licraft.config.settings import LdapSettings

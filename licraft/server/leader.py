@@ -8,8 +8,6 @@ seats, which is applied at most once. The timeouts for failures are measured on 
 monotonic clock, and start no earlier than when it became the leader.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import math

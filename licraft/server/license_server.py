@@ -4,8 +4,6 @@ A server makes all of its decisions in one thread, from in-memory state. Only se
 servers and administrators' changes go through the Raft log.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from functools import partial
@@ -75,8 +73,10 @@ from licraft.util.clock import Clock, ServerClock
 from licraft.util.hooks import require_hooks
 from licraft.util.portable.uptime import boot_id
 
-_CheckoutHandler = Callable[[CheckoutRequest], CheckoutResult | Awaitable[CheckoutResult]]
-_MultiCheckoutHandler = Callable[[CheckoutsRequest], CheckoutsResult | Awaitable[CheckoutsResult]]
+type _CheckoutHandler = Callable[[CheckoutRequest], CheckoutResult | Awaitable[CheckoutResult]]
+type _MultiCheckoutHandler = Callable[
+    [CheckoutsRequest], CheckoutsResult | Awaitable[CheckoutsResult]
+]
 
 
 class LicenseServer:

@@ -6,8 +6,6 @@ change therefore gives running clients the new URL for failover. It also lets ev
 whether the others disagree.
 """
 
-from __future__ import annotations
-
 from licraft.core.log.commands import SetPublicUrl
 from licraft.server.consensus.background_tasks import IntervalTimer
 from licraft.server.context import ServerContext

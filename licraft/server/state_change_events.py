@@ -10,8 +10,6 @@ An event that frees seats has the time of its proposal. A peer can apply the ent
 the seats again, and reports would otherwise count them twice.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from licraft.core.counting.price_schedules import current_prices, find_invalid_products

@@ -5,8 +5,6 @@ module decides whether its ledger (its list of checkouts on disk) still contains
 it granted. All other decisions are made elsewhere.
 """
 
-from __future__ import annotations
-
 import logging
 from dataclasses import astuple
 

@@ -5,8 +5,6 @@ A busy server ticks every `tick_s`. After `IDLE_AFTER_S` without activity, ticks
 immediately.
 """
 
-from __future__ import annotations
-
 import asyncio
 
 from licraft.core.log.commands import RenewLease

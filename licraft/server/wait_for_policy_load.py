@@ -3,24 +3,19 @@
 The previous policy may allow more than the new one, so it must not decide these requests.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import Any, ParamSpec, TypeVar
+from typing import Any
 
 from licraft.server.checkout.eligibility.policy_evaluator import PolicyEvaluator
 
-_P = ParamSpec("_P")
-_R = TypeVar("_R")
 
-
-def defer_until_policy_loaded(
-    policy_evaluator: PolicyEvaluator, handler: Callable[_P, _R]
-) -> Callable[_P, _R | Awaitable[Any]]:
+def defer_until_policy_loaded[**P, R](
+    policy_evaluator: PolicyEvaluator, handler: Callable[P, R]
+) -> Callable[P, R | Awaitable[Any]]:
     """Wrap a request handler so that it runs only when the installed policy is loaded."""
 
-    def call_handler(*args: _P.args, **kwargs: _P.kwargs) -> _R | Awaitable[Any]:
+    def call_handler(*args: P.args, **kwargs: P.kwargs) -> R | Awaitable[Any]:
         if policy_evaluator.loading is None:
             return handler(*args, **kwargs)
         return _call_when_policy_loaded(policy_evaluator, partial(handler, *args, **kwargs))

@@ -5,8 +5,6 @@ server, so `draining` moves its seats, clients and leadership. Recording the rol
 it from a drain: a witness is left out of the server list for clients, and is not an alert.
 """
 
-from __future__ import annotations
-
 from licraft.core.log.commands import Drain, SetWitness
 from licraft.server.consensus.background_tasks import IntervalTimer
 from licraft.server.consensus.server_lease import ServerLease

@@ -1,7 +1,5 @@
 """Checks that explain why the other side of a TLS connection would reject a certificate."""
 
-from __future__ import annotations
-
 import os
 import ssl
 from collections.abc import Iterator, Sequence

@@ -1,7 +1,5 @@
 """Matching of host names and IP addresses against the names in a certificate (RFC 6125)."""
 
-from __future__ import annotations
-
 import ipaddress
 from collections.abc import Iterable
 from contextlib import suppress

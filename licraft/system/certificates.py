@@ -5,8 +5,6 @@ TLS context is created, so a renewed certificate needs a new context and applies
 connections.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import ssl

@@ -1,7 +1,5 @@
 """Selection of the certificates that a client must trust to verify a pool's HTTPS servers."""
 
-from __future__ import annotations
-
 import os
 import ssl
 from collections.abc import Iterable, Iterator

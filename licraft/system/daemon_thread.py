@@ -1,18 +1,14 @@
 """Blocking calls that may never return, such as reading from a network file system that hangs."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import Callable
 from concurrent.futures import Future
-from typing import ParamSpec, TypeVar
-
-P = ParamSpec("P")
-T = TypeVar("T")
 
 
-async def run_in_daemon_thread(function: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
+async def run_in_daemon_thread[**P, T](
+    function: Callable[P, T], *args: P.args, **kwargs: P.kwargs
+) -> T:
     """Call `function` in a new thread, and return its result.
 
     Unlike with `asyncio.to_thread`, a call that hangs does not keep the process from exiting.

@@ -1,7 +1,5 @@
 """The proxy for a server's requests to the internet, and the advice when they fail."""
 
-from __future__ import annotations
-
 import os
 import re
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Recognition of this machine's own host names and addresses."""
 
-from __future__ import annotations
-
 import socket
 from contextlib import suppress
 

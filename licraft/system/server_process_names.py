@@ -4,8 +4,6 @@ The first server has the machine's name, such as `alpha`. The others are `alpha.
 on.
 """
 
-from __future__ import annotations
-
 import re
 
 _NUMBERED_NAME = re.compile(r"(.+)\.([1-9][0-9]*)")

@@ -1,16 +1,12 @@
 """Logging of exceptions from background asyncio tasks."""
 
-from __future__ import annotations
-
 import asyncio
-from typing import Any, TypeVar
+from typing import Any
 
 from licraft.util.portable.accepting import is_lost_windows_connection
 
-_T = TypeVar("_T")
 
-
-def log_task_failure(task: asyncio.Task[_T]) -> asyncio.Task[_T]:
+def log_task_failure[T](task: asyncio.Task[T]) -> asyncio.Task[T]:
     """Log the exception of a task that nobody awaits as soon as it fails, and return the task.
 
     asyncio itself logs it only when the task is garbage collected, which never happens while the

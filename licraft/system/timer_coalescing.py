@@ -3,8 +3,6 @@
 On an idle machine, waking up costs more than the work that usually follows.
 """
 
-from __future__ import annotations
-
 import asyncio
 
 

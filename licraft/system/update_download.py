@@ -1,7 +1,5 @@
 """Downloads a vendor's license update from a web server that cannot be trusted to behave."""
 
-from __future__ import annotations
-
 import socket
 import ssl
 import threading

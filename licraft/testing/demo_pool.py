@@ -1,7 +1,5 @@
 """License changes for the pool of `licraft demo`, which the pytest fixtures run."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import asdict
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The license server of an `InProcessPool`."""
 
-from __future__ import annotations
-
 from licraft.replication.engine import Engine
 from licraft.server.config import ServerConfig
 from licraft.server.consensus.replicated_state import ReplicatedState

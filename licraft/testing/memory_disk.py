@@ -23,8 +23,6 @@ survives the other faults and can handle them. Set `capacity_bytes` to simulate 
 up.
 """
 
-from __future__ import annotations
-
 import enum
 import errno
 import os

@@ -4,8 +4,6 @@ The servers run the production code, each with its own data directory. Only the 
 and the clocks are replaced, so that a test controls which faults occur and when.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import random
@@ -16,7 +14,7 @@ from dataclasses import asdict, replace
 from datetime import date
 from pathlib import Path
 from types import TracebackType
-from typing import Any, TypeVar
+from typing import Any
 
 from licraft.core.log.commands import Member
 from licraft.core.seat_distribution import parse_distribution
@@ -46,8 +44,6 @@ from licraft.testing.loop import VirtualLoop
 from licraft.testing.price_codes import PriceCode
 from licraft.testing.raft.simulated_log import SimulatedRaftEngine, SimulatedRaftLog
 from licraft.testing.shared_log import ScriptedEngine, SharedLog
-
-T = TypeVar("T")
 
 NAMES = ("alpha", "beta", "gamma", "delta", "epsilon", "zeta", "eta", "theta", "iota")
 _INITIAL_BOOT_ID = "the first boot"
@@ -575,6 +571,6 @@ def _report_task_exception(task: asyncio.Task[None]) -> None:
         task.get_loop().call_exception_handler({"message": "a tick failed", "exception": fault})
 
 
-async def _await_response(result: T | Awaitable[T]) -> T:
+async def _await_response[T](result: T | Awaitable[T]) -> T:
     """Return a handler's response, awaiting it if necessary."""
     return await result if isinstance(result, Awaitable) else result

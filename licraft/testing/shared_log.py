@@ -5,8 +5,6 @@ commits only with a quorum. The test controls everything else: which server lead
 reach each other, which are paused or crashed, how far each lags, and the outcome of each proposal.
 """
 
-from __future__ import annotations
-
 import asyncio
 import enum
 import random

@@ -1,7 +1,5 @@
 """The network link between two in-process pools, one of which is a site of the other."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """The base class for replication engines that a test can pause and crash."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from contextlib import contextmanager

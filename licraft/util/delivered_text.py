@@ -1,7 +1,5 @@
 """Finding one command's output in the form that reaches the next: as JSON, or in a saved email."""
 
-from __future__ import annotations
-
 import html
 import json
 import re

@@ -4,8 +4,6 @@ Python discards such docstrings, so they come from the source file. Unlike metad
 they cost an application nothing when it imports the client or decodes a response.
 """
 
-from __future__ import annotations
-
 import ast
 import functools
 import inspect

@@ -4,8 +4,6 @@ Parsers decide what is valid. They come here after they have failed, or before t
 text into nonsense. A message names the kind of file and never quotes it, because it may be secret.
 """
 
-from __future__ import annotations
-
 import re
 import zlib
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Table headings for rows that count seats, units or both."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 

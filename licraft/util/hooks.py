@@ -3,8 +3,6 @@
 A default that does nothing would silently switch off a safety rule if its wiring were lost.
 """
 
-from __future__ import annotations
-
 from typing import NoReturn
 
 

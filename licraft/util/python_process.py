@@ -1,7 +1,5 @@
 """The command line of licraft's own Python subprocesses."""
 
-from __future__ import annotations
-
 import sys
 
 CHILD_IMPORT_PATH: list[str] = []

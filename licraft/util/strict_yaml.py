@@ -9,8 +9,6 @@ than `MAX_DEPTH`, and more than `MAX_VALUES` values. Dates, and numbers that YAM
 inconsistently (`010`, `1:30`, `0x10`, `1_000`), remain strings.
 """
 
-from __future__ import annotations
-
 import contextlib
 import re
 from collections.abc import Callable, Iterator, Mapping

@@ -3,8 +3,6 @@
 A misread name would take a licensed place, so anything ambiguous raises TextError.
 """
 
-from __future__ import annotations
-
 import csv
 import io
 import json

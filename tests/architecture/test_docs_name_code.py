@@ -63,6 +63,8 @@ def names_in(path: Path) -> frozenset[str]:
                 found |= {name, *(f"{name}.{method.name}" for method in methods)}
             case ast.FunctionDef(name=name) | ast.AsyncFunctionDef(name=name):
                 found.add(name)
+            case ast.TypeAlias(name=ast.Name(id=name)):
+                found.add(name)
             case ast.Assign(targets=[ast.Name(id=name)]) | ast.AnnAssign(target=ast.Name(id=name)):
                 found.add(name)
     return frozenset(found)

@@ -1,7 +1,5 @@
 """Every field of the HTTP API is described by the docstring below its declaration."""
 
-from __future__ import annotations
-
 import msgspec
 
 from licraft.api.openapi.document import build_openapi_document

@@ -191,6 +191,25 @@ def test_each_module_imports_only_from_lower_layers():
     assert forbidden == []
 
 
+def shadowed_annotations(tree: ast.Module) -> Iterator[str]:
+    """Yield the fields whose type has the name of an attribute of their class, as `date: date`."""
+    if "__future__" in imports(ast.Module(tree.body[:2], [])):
+        return
+    for kind in (node for node in ast.walk(tree) if isinstance(node, ast.ClassDef)):
+        fields = [node for node in kind.body if isinstance(node, ast.AnnAssign)]
+        own = {ast.unparse(field.target) for field in fields}
+        own |= {node.name for node in kind.body if isinstance(node, ast.FunctionDef)}
+        for field in fields:
+            if own & {node.id for node in ast.walk(field.annotation) if isinstance(node, ast.Name)}:
+                yield f"{kind.name}.{ast.unparse(field.target)}"
+
+
+def test_no_attribute_hides_the_type_of_a_field():
+    """Annotations are evaluated in the class, so msgspec would take the attribute for the type."""
+    assert list(shadowed_annotations(ast.parse("class A:\n  date: date | None"))) == ["A.date"]
+    assert [field for name in modules() for field in shadowed_annotations(parse(name))] == []
+
+
 def test_each_package_of_the_server_is_a_layer():
     packages = {path.parent.name for path in (PACKAGE / "server").glob("*/__init__.py")}
     assert packages <= set(SERVER_LAYERS)

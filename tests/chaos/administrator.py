@@ -4,8 +4,6 @@ The requests are drawn from the seed, and each is recorded with its response. At
 restores the normal state: all seats are in service and no server is drained.
 """
 
-from __future__ import annotations
-
 import random
 import threading
 import time

@@ -3,8 +3,6 @@
 All functions are pure. Tooltips are `<title>` elements, so the report needs no script.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from html import escape

@@ -1,20 +1,16 @@
 """Starts and controls the subprocesses that run the clients of a chaos test."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import IO, TypeVar
+from typing import IO
 
 import msgspec
 
 from chaos.reports import ClientConfig, HolderReport, Tally
-
-T = TypeVar("T")
 
 PER_PROCESS = 500
 END_S = 30.0
@@ -80,7 +76,7 @@ class ClientProcesses:
         """Make all visitors check in their seats, and wait until they have."""
         self._request_from_all(b"end", bool)
 
-    def _request_from_all(self, command: bytes, answer: type[T]) -> list[T]:
+    def _request_from_all[T](self, command: bytes, answer: type[T]) -> list[T]:
         for process in self._processes:
             self._send_line(process, command)
         lines = [_pipe(process.stdout).readline() for process in self._processes]

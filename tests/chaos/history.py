@@ -11,12 +11,10 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
 from pathlib import Path
-from typing import IO, Any, TypeVar
+from typing import IO, Any
 
 import msgspec
 from support.tokens.token_model import Code
-
-T = TypeVar("T")
 
 
 class Entry(msgspec.Struct, frozen=True, tag_field="is", tag=str.lower):
@@ -236,7 +234,7 @@ class History:
     began: Began
     entries: Sequence[AnyEntry] = field(repr=False)
 
-    def all(self, kind: type[T]) -> list[T]:
+    def all[T](self, kind: type[T]) -> list[T]:
         """The entries of one kind."""
         return self._by_kind.get(kind, [])
 

@@ -3,8 +3,6 @@
 Each server has its own thread, so an unresponsive server does not delay the others.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable, Collection
 from typing import Any

@@ -149,7 +149,7 @@ class Readme:
     run: str
 
     @classmethod
-    def of(cls, folder: str) -> "Readme":
+    def of(cls, folder: str) -> Readme:
         text = (ROOT / "clients" / folder / "README.md").read_text("utf-8")
         install, program, run, *_ = re.findall(r"(?s)```\w+\n(.*?)```", text)
         return cls(install, re.findall(r"Save this as `(.*?)`", text)[0], program, run)

@@ -12,8 +12,6 @@ nothing starts at boot. So that a page takes minutes, servers have a short `leas
 Needs Linux and root. Runs as a program of its own, under the names of those commands.
 """
 
-from __future__ import annotations
-
 import contextlib
 import grp
 import os

@@ -4,8 +4,6 @@ There (Linux and root) a page has every port for itself, whatever runs beside it
 that need the ports of a demo wait for each other, and are skipped while somebody else has them.
 """
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import os

@@ -3,8 +3,6 @@
 At its end everything that it has started is ended too: see `started`.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

@@ -12,8 +12,6 @@ follow these conventions:
     statuses.
 """
 
-from __future__ import annotations
-
 import importlib.util
 import itertools
 import re

@@ -5,8 +5,6 @@ ancestor that adopts such (prctl(2), PR_SET_CHILD_SUBREAPER): that is this proce
 A mark in its environment tells to which page it belongs. Needs Linux.
 """
 
-from __future__ import annotations
-
 import contextlib
 import ctypes
 import os

@@ -1,7 +1,5 @@
 """Tests `licraft deploy` in setups that the docs do not cover, on the fake machines of `hosts`."""
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 

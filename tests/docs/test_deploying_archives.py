@@ -1,7 +1,5 @@
 """Tests installations and upgrades from an archive, on the fake machines of `hosts`."""
 
-from __future__ import annotations
-
 import json
 import platform
 import shlex

@@ -1,7 +1,5 @@
 """The programs of `docs/sell/embedding.rst` work in their frameworks, where these are installed."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """The numbers in `capacity.rst` are those that the code goes by."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from released import configuration

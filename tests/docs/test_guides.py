@@ -1,7 +1,5 @@
 """The guides keep advanced subjects away from the readers who do not need them."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The next steps that `licraft init` prints lead a newcomer to a seat, when they are pasted."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

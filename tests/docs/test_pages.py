@@ -1,7 +1,5 @@
 """Each page of documentation works word for word, from its first command to its last."""
 
-from __future__ import annotations
-
 import re
 import shutil
 import stat

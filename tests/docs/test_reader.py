@@ -1,7 +1,5 @@
 """The rules by which pages are tried: what is wrong in a page, or goes wrong, is noticed."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from pathlib import Path

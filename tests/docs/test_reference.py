@@ -1,7 +1,5 @@
 """Check that the reference pages document everything that exists, and nothing that does not."""
 
-from __future__ import annotations
-
 import re
 
 import click

@@ -1,7 +1,5 @@
 """Check that every message that the manual quotes for look-up exists in licraft's source code."""
 
-from __future__ import annotations
-
 import ast
 import re
 from collections.abc import Iterator

@@ -4,8 +4,6 @@ QEMU and the desktops run in a network namespace that has only a loopback interf
 addresses are local there, with two ports forwarded to each. Guests reach only each other.
 """
 
-from __future__ import annotations
-
 import fcntl
 import hashlib
 import shutil

@@ -1,7 +1,5 @@
 """Launches Debian's Chromium for tests and screenshots, with background networking disabled."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Iterator
 from contextlib import contextmanager

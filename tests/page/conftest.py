@@ -1,7 +1,5 @@
 """Fixtures that give each test module a browser and a pool."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any
 

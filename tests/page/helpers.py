@@ -1,7 +1,5 @@
 """Browser pages for tests that share a pool, and helpers that locate parts of the web UI."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 from typing import TYPE_CHECKING, Any

@@ -5,8 +5,6 @@ is faked because a new pool has none. The failover is real: the leader is killed
 its seats.
 """
 
-from __future__ import annotations
-
 import math
 import tempfile
 from concurrent.futures import ThreadPoolExecutor

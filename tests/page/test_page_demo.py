@@ -1,7 +1,5 @@
 """The demo's web UI: a visitor sees usage, causes a borrow, and kills and restarts servers."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,7 +1,5 @@
 """A pool without access tokens: other websites cannot use it, but its own web UI can."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Iterator
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer

@@ -8,8 +8,6 @@ The published modules import each other by package name. Browsers resolve such n
 import map, which the Content Security Policy forbids, so the imports are rewritten to file names.
 """
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import io

@@ -1,7 +1,5 @@
 """`python -m tests.released`: regenerate the manifest for a release."""
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 

@@ -5,8 +5,6 @@ directory. Later requests reuse tokens from earlier responses, so a replay subst
 tokens for the recorded ones.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -2,8 +2,6 @@
 statuses.
 """
 
-from __future__ import annotations
-
 import contextlib
 import inspect
 import io

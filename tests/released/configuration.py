@@ -4,8 +4,6 @@ Each is tried on a minimal configuration. Its effect is the change in the result
 regardless of their internal names. No change means that the value is the default.
 """
 
-from __future__ import annotations
-
 import contextlib
 import io
 import tempfile

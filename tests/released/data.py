@@ -6,8 +6,6 @@ are stored as text: non-ASCII bytes are escaped, and line breaks are ignored. `m
 files of a machine with an offline checkout.
 """
 
-from __future__ import annotations
-
 import contextlib
 import io
 import json

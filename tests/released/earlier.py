@@ -3,8 +3,6 @@
 The server then finds seats, bookings and codes as they were when its data was recorded.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 import time

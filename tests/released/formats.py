@@ -4,8 +4,6 @@
 to `licraft.core.state_version` adds a directory, and must read all of them.
 """
 
-from __future__ import annotations
-
 import json
 import time
 from functools import partial

@@ -3,8 +3,6 @@
 Everything is taken from the license server's own description at `/v1/openapi.json`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from typing import Any

@@ -1,7 +1,5 @@
 """The Raft messages that servers of different releases exchange, as JSON and as bytes."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from licraft.replication.peer_messages import SnapshotChunk, decode_message, encode_message

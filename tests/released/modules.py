@@ -4,8 +4,6 @@ A module's public names are those in `__all__`, or otherwise all names that its 
 without a leading underscore. A name that a package re-exports is described only under the package.
 """
 
-from __future__ import annotations
-
 import ast
 import enum
 import functools
@@ -94,6 +92,8 @@ def _public(module: ModuleType) -> list[str]:
     for node in ast.parse(inspect.getsource(module)).body:
         if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef | ast.ClassDef):
             names.append(node.name)
+        elif isinstance(node, ast.TypeAlias):
+            names.append(node.name.id)
         elif isinstance(node, ast.Assign | ast.AnnAssign):
             targets = node.targets if isinstance(node, ast.Assign) else [node.target]
             names += [part.id for to in targets for part in ast.walk(to) if type(part) is ast.Name]

@@ -4,8 +4,6 @@ Both are stored as text: a version followed by JSON. A log has one entry per lin
 first digits of the SHA-256 of the resulting state.
 """
 
-from __future__ import annotations
-
 import itertools
 import sys
 import types

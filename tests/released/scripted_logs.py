@@ -1,7 +1,5 @@
 """Scripted log histories for cases that random histories rarely reach, or that take many steps."""
 
-from __future__ import annotations
-
 from collections import Counter
 from dataclasses import replace
 from datetime import timedelta

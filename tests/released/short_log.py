@@ -2,8 +2,6 @@
 small.
 """
 
-from __future__ import annotations
-
 import functools
 import sys
 from pathlib import Path

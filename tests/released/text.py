@@ -1,7 +1,5 @@
 """The manifest files: readable JSON with one item per line, so that diffs are easy to review."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

@@ -14,7 +14,6 @@ from dataclasses import dataclass
 from datetime import UTC, date, datetime, time, timedelta
 from functools import lru_cache, partial
 from pathlib import Path
-from typing import TypeVar
 from unittest.mock import patch
 
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
@@ -47,7 +46,6 @@ from simulation.trace import Trace
 
 __all__ = ["FAULTS", "Plan", "SafetyBroken", "plan", "run_plan", "simulate", "storm"]
 
-T = TypeVar("T")
 
 _FRAMES = 4
 _ENTRIES = 1000
@@ -212,7 +210,7 @@ def _each(*listeners: Callable[[bytes], None]) -> Callable[[str, bytes], None]:
     return tell
 
 
-async def watched(work: Awaitable[T], checker: Checker) -> T:
+async def watched[T](work: Awaitable[T], checker: Checker) -> T:
     """Await `work`, but raise as soon as a violation is found."""
     loop = asyncio.get_running_loop()
     assert isinstance(loop, VirtualLoop)

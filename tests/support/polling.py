@@ -3,14 +3,12 @@
 import asyncio
 import time
 from collections.abc import Callable
-from typing import Literal, TypeVar
-
-T = TypeVar("T")
+from typing import Literal
 
 TIMEOUT_S = 30.0
 
 
-def wait_for(
+def wait_for[T](
     condition: Callable[[], T | Literal[False]],
     within_s: float = TIMEOUT_S,
     what: str = "the condition is true",

@@ -28,7 +28,7 @@ class Code:
     support: str = ""
     offline: str = ""
     days: tuple = (-9, 300)
-    replaces: "Code | None" = None
+    replaces: Code | None = None
 
     def __repr__(self):
         shown = (f"{k}={v}" for k, v in vars(self).items() if v != getattr(Code, k, 0))

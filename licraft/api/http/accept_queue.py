@@ -6,8 +6,6 @@ the work for their connections is wasted. With a short queue, the kernel ignores
 attempts at no cost to the server, and those clients try again later.
 """
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Sequence
 

@@ -1,7 +1,5 @@
 """Limits the memory that all connections of a server hold for requests and unsent responses."""
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from typing import Protocol
 

@@ -3,12 +3,10 @@
 An invalid request raises `InvalidRequestError`, whose message is sent to the client.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Callable
-from typing import Any, Final, Generic, TypeVar, cast
+from typing import Any, Final, cast
 from urllib.parse import parse_qsl
 
 import msgspec
@@ -19,8 +17,6 @@ from licraft.licensing.license_file import explain_wrong_license
 from licraft.schema.fields import MAX_LICENSE_BYTES, MAX_WAIT_S, describe_invalid_field
 from licraft.util import text_input
 from licraft.util.value_parsing import parse_duration, parse_server_url
-
-T = TypeVar("T")
 
 _ERROR_LOCATION = re.compile(r"^(?P<what>.*?)(?: - at `(?P<where>.*)`)?$", re.DOTALL)
 _FIELD_ERROR = re.compile(
@@ -60,7 +56,7 @@ _OPEN_BRACE: Final = 0x7B
 _CLOSE_BRACE: Final = 0x7D
 
 
-class BodyDecoder(Generic[T]):
+class BodyDecoder[T]:
     """A strict JSON decoder for one body type. It rejects unknown and duplicate fields."""
 
     def __init__(self, kind: type[T]) -> None:

@@ -1,7 +1,5 @@
 """Encodes the results of route handlers as HTTP responses."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import AsyncIterator
 from http import HTTPStatus

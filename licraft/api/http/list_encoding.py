@@ -1,7 +1,5 @@
 """Encodes long lists as JSON in batches, so that checkouts are served in between."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable
 from itertools import islice

@@ -9,8 +9,6 @@ machine. These headers reveal such a request:
   Fetch Metadata).
 """
 
-from __future__ import annotations
-
 import ipaddress
 import re
 import socket

@@ -1,7 +1,5 @@
 """The response to a plain HTTP request that arrives at the HTTPS port."""
 
-from __future__ import annotations
-
 import re
 
 import msgspec

@@ -1,7 +1,5 @@
 """Parses the bytes of a connection into HTTP requests, using llhttp."""
 
-from __future__ import annotations
-
 from urllib.parse import unquote
 
 import httptools

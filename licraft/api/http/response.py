@@ -1,7 +1,5 @@
 """The HTTP response type, and the title of each error code."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 
 import msgspec

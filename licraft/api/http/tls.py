@@ -6,8 +6,6 @@ one iteration. This one holds nothing but OpenSSL's state. It passes each byte o
 encrypted or decrypted, so buffering and flow control remain with the TCP transport.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import ssl

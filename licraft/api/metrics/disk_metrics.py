@@ -1,7 +1,5 @@
 """Prometheus metrics for the latency of a server's disk."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import accumulate
 

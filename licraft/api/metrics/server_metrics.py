@@ -5,8 +5,6 @@ sum over all servers is correct. Only the leader reports the pool-wide metrics, 
 Seat holders are not used as labels, because each would create a time series.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence

@@ -1,7 +1,5 @@
 """Prometheus metrics about a parent pool's sites, and about a site's connection to its parent."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Sequence
 

@@ -3,8 +3,6 @@
 Only the examples are written by hand.
 """
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Callable, Iterator
 from typing import Any

@@ -4,8 +4,6 @@ Each field is described by the docstring below its declaration. Large integers g
 closed sets of values become enums. Patterns are reduced to syntax that all languages support.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Mapping
 from typing import Any

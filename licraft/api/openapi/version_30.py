@@ -1,7 +1,5 @@
 """Converts the OpenAPI 3.1 document to OpenAPI 3.0, which every client generator can read."""
 
-from __future__ import annotations
-
 from typing import Any
 
 _NULL = {"type": "null"}

@@ -1,7 +1,5 @@
 """Routes for personal access tokens and the caller's identity."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from licraft.api.access import AccessLevel

@@ -1,7 +1,5 @@
 """Routes that back up a pool and restore its state, settings and usage log."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from licraft.api.access import AccessLevel

@@ -1,7 +1,5 @@
 """Routes that book seats for batch jobs."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from licraft.api.access import AccessLevel

@@ -1,7 +1,5 @@
 """Routes that check seats out, renew them, check them in, list them and revoke them."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Mapping
 from functools import partial
 from typing import Annotated

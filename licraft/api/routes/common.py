@@ -1,7 +1,5 @@
 """Parameters, error responses and helpers that several route modules share."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Mapping
 from inspect import isawaitable
 from typing import Annotated, Any

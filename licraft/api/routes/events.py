@@ -1,7 +1,5 @@
 """Routes for the event stream, recent denials, failovers, transfers and the audit log."""
 
-from __future__ import annotations
-
 from typing import Annotated, Any
 
 from msgspec import Meta

@@ -1,7 +1,5 @@
 """Routes that show features and change how their seats are allocated to servers."""
 
-from __future__ import annotations
-
 from typing import Annotated, Any
 
 from msgspec import Meta

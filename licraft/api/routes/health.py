@@ -1,7 +1,5 @@
 """Routes for liveness probes, readiness probes and Prometheus metrics."""
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 from licraft.api.access import AccessLevel

@@ -1,7 +1,5 @@
 """Routes that show, preview and install the license file."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Mapping
 from typing import Annotated, Any, Literal
 

@@ -3,8 +3,6 @@
 The user is named in the body, because a client may have claimed a name that cannot be in a path.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from licraft.api.access import AccessLevel

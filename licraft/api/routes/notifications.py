@@ -1,7 +1,5 @@
 """Routes that list notifications and send a test notification."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from licraft.api.access import AccessLevel

@@ -1,7 +1,5 @@
 """Routes for offline checkouts."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from itertools import islice
 from typing import Any

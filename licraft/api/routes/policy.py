@@ -1,7 +1,5 @@
 """Routes that show, preview and install the access policy, and synchronize its LDAP groups."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from licraft.api.access import AccessLevel

@@ -1,7 +1,5 @@
 """Routes for the pool as a whole: its status, settings, clock and leader."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from licraft.api.access import AccessLevel

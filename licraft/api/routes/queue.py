@@ -1,7 +1,5 @@
 """Routes for the requests that wait for seats."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Mapping
 from typing import Annotated
 

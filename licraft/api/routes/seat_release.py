@@ -1,7 +1,5 @@
 """Routes that ask a holder to release seats, or release a user's own seats."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Mapping
 from typing import Any
 

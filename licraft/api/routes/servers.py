@@ -1,7 +1,5 @@
 """Routes that add, remove, rank, drain, reload, restart and stop servers, and read their logs."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import replace
 from typing import Annotated, Any

@@ -1,7 +1,5 @@
 """Routes that manage sites, and those that a site's leader calls at its parent."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The route that verifies a saved usage statement, so that the next can be chained to it."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from licraft.api.access import AccessLevel

@@ -1,7 +1,5 @@
 """Routes for the usage history, the usage log, usage reports and usage statements."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Mapping
 from typing import Annotated, Any, Literal
 

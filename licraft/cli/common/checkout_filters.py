@@ -1,7 +1,5 @@
 """The selection of checkouts by host, user and feature, which `holders` and `revoke` share."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from functools import partial
 from itertools import product

@@ -1,7 +1,5 @@
 """Fetching of a pool's checkouts page by page, since one response lists at most 10,000."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 

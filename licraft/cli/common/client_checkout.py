@@ -3,8 +3,6 @@
 Messages about the queue position and about expiring seats are printed for the user.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Names the checkouts that a command is about to end."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import TYPE_CHECKING
 

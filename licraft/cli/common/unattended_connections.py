@@ -4,8 +4,6 @@ These commands fall back to the access token that is installed for the whole mac
 data, they query a server that is in contact with the pool's leader.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from contextlib import contextmanager, nullcontext

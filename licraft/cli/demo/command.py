@@ -3,8 +3,6 @@
 The servers are ordinary server processes, which the demo reaches over HTTP and with signals.
 """
 
-from __future__ import annotations
-
 import errno
 import json
 import os

@@ -7,8 +7,6 @@ It listens on loopback, and accepts only requests whose `Origin` is the web UI o
 other website can send that header. A check of `Host` rules out DNS rebinding as well.
 """
 
-from __future__ import annotations
-
 import re
 import threading
 from collections.abc import Callable, Iterator, Sequence

@@ -1,7 +1,5 @@
 """Five weeks of simulated office usage for `licraft demo --simulate`, so that reports have data."""
 
-from __future__ import annotations
-
 import heapq
 import math
 import random

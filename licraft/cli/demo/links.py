@@ -4,8 +4,6 @@ A link is a TCP relay on loopback from one site to each of the parent's servers.
 background thread.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import threading

@@ -1,7 +1,5 @@
 """The demo's server processes, which a visitor can kill and restart."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass

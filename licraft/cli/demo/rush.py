@@ -1,7 +1,5 @@
 """A rush: users who all go to one server, and need more seats than it has, so that it borrows."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 import time

@@ -1,7 +1,5 @@
 """The two sites of `licraft demo --sites`: pools of one server that lease the demo pool's seats."""
 
-from __future__ import annotations
-
 import shlex
 import time
 from collections.abc import Callable, Iterator, Sequence

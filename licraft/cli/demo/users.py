@@ -5,8 +5,6 @@ holds them for a while, checks them in, pauses, and starts again. All users shar
 a background thread.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import random

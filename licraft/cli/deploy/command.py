@@ -1,7 +1,5 @@
 """`licraft deploy`: copy the files in a pool directory to the servers."""
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 

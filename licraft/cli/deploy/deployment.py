@@ -3,8 +3,6 @@
 Every machine is inspected before any machine is changed. The entry point is `Deployment.run`.
 """
 
-from __future__ import annotations
-
 import ssl
 import sys
 import time

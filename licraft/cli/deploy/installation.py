@@ -5,8 +5,6 @@ the one that the link `current` selects. A process resolves these links when it 
 releases is one atomic rename that disturbs no running process.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from contextlib import suppress
 

@@ -3,8 +3,6 @@
 The requests use the access tokens in that directory.
 """
 
-from __future__ import annotations
-
 import os
 import ssl
 from collections.abc import Callable
@@ -12,7 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from http.client import HTTPException
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 import msgspec
@@ -31,8 +29,6 @@ from licraft.schema.pool import PoolView
 from licraft.system.server_process_names import parse_machine_name
 from licraft.util.outgoing_tls import create_outgoing_context
 from licraft.util.text_input import read_pem
-
-T = TypeVar("T")
 
 _RESPONSE_TIMEOUT_S = 5.0
 _MAX_BYTES = 64 * 1024 * 1024
@@ -128,7 +124,7 @@ class ManagedPool:
                 return found
         raise PoolUnavailable(f"{url}: a different server is responding at this address")
 
-    def _get_from_server(self, name: str, own_url: str, path: str, kind: type[T]) -> T | None:
+    def _get_from_server[T](self, name: str, own_url: str, path: str, kind: type[T]) -> T | None:
         """Send a GET request to a server at its own URL, or else through the pool's public URL."""
         urls = self._first_server.settings.list_urls_of(name, own_url)
         reasons = []
@@ -145,7 +141,7 @@ class ManagedPool:
             return found
         raise PoolUnavailable("; ".join(reasons))
 
-    def _get_with_any_token(self, url: str, path: str, kind: type[T]) -> T | None:
+    def _get_with_any_token[T](self, url: str, path: str, kind: type[T]) -> T | None:
         """Send a GET request for `path`, trying each admin token until the server accepts one.
 
         An older token may be needed, because the newest may not have been deployed to the server

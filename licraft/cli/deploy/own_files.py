@@ -7,8 +7,6 @@ directory is deleted only once it is empty, except for a temporary one and a rel
 The rules that `licraft deploy` applies on other machines are also here, as shell functions.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 import re

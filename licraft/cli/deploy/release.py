@@ -1,7 +1,5 @@
 """The release that `licraft deploy` installs: an archive on this machine, packed or unpacked."""
 
-from __future__ import annotations
-
 import hashlib
 import re
 import shutil

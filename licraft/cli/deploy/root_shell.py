@@ -5,8 +5,6 @@ only in reply to sudo's prompt, and the script only after the root shell has pri
 marker. As a result, the password is never sent when sudo does not ask for it.
 """
 
-from __future__ import annotations
-
 import io
 import os
 import re
@@ -42,7 +40,7 @@ _LOGIN_TIMEOUT_S = 300.0
 _SCRIPT_TIMEOUT_S = 1800.0
 """The time allowed for a script, which may have to build a container image."""
 
-InputWriter = Callable[[IO[bytes]], None]
+type InputWriter = Callable[[IO[bytes]], None]
 
 
 class DeployError(click.ClickException):

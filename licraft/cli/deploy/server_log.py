@@ -1,7 +1,5 @@
 """Reading a server's log for an administrator."""
 
-from __future__ import annotations
-
 import json
 import re
 from contextlib import suppress

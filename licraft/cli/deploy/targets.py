@@ -6,8 +6,6 @@ Shell scripts are sent to a remote machine on the standard input of ssh, so that
 in a process list. The machine needs a POSIX shell and coreutils.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 import re

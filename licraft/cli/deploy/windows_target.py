@@ -1,7 +1,5 @@
 """The Windows service that `licraft setup` has installed on this machine, as a deploy target."""
 
-from __future__ import annotations
-
 import sys
 import time
 from contextlib import suppress

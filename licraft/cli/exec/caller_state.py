@@ -4,8 +4,6 @@ A shell adds and drops variables and unblocks signals. Python ignores two signal
 LC_CTYPE. The launcher, `packaging/bin/licraft`, therefore saves the originals in variables.
 """
 
-from __future__ import annotations
-
 import binascii
 import os
 import signal

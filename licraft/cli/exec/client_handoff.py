@@ -4,8 +4,6 @@
 client then continues under the same client identity.
 """
 
-from __future__ import annotations
-
 import signal
 from collections.abc import Callable, Mapping
 from functools import partial

@@ -1,7 +1,5 @@
 """`licraft exec`: run a command while holding seats. Not available on Windows."""
 
-from __future__ import annotations
-
 import re
 
 import click

@@ -5,8 +5,6 @@ that `exec` needs. The click command in `licraft.cli.exec.command` parses these 
 all others.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 

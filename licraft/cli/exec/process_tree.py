@@ -6,8 +6,6 @@ found one by one (see `licraft.util.portable.descendants`). If that is impossibl
 without /proc, only the command itself is tracked.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import time

@@ -4,8 +4,6 @@ This module requires POSIX signals. It imports little, because a build may run h
 commands.
 """
 
-from __future__ import annotations
-
 import math
 import os
 import signal

@@ -6,8 +6,6 @@ only if the command keeps running or the first server does not respond as expect
 reuses the same client identity and request id, so servers see one client and one request.
 """
 
-from __future__ import annotations
-
 import os
 from contextlib import suppress
 from types import SimpleNamespace

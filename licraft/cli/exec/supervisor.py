@@ -14,8 +14,6 @@ A single thread handles all signals with `wait_for_signal` and also reaps the co
 can never reach an unrelated process that has reused the command's PID.
 """
 
-from __future__ import annotations
-
 import errno
 import json
 import math

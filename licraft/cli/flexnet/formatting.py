@@ -4,8 +4,6 @@ Parsers of that output expect each name to be a single ASCII word. User and host
 untrusted, so they are sanitized to keep them from looking like another field or line.
 """
 
-from __future__ import annotations
-
 import re
 import unicodedata
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """The `lmutil` subcommands other than `lmstat` that make sense for a licraft pool."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import click

@@ -1,7 +1,5 @@
 """Printing of FlexNet-compatible reports and errors, with FlexNet's exit statuses."""
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Iterable

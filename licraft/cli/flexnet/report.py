@@ -4,8 +4,6 @@ Other tools parse this text, so every space matters. Names are printed verbatim,
 first sanitize them with the `formatting` module.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 from datetime import date, datetime

@@ -1,7 +1,5 @@
 """FlexNet-style server selection through the `-c` option or LM_LICENSE_FILE."""
 
-from __future__ import annotations
-
 import os
 import re
 from pathlib import Path

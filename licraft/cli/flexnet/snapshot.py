@@ -4,8 +4,6 @@ Parsers add up the features of a report, so it lists a product's checkouts only 
 feature, in units. A product that has no seats of its own gets a section if it is asked for by name.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field

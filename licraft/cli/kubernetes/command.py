@@ -1,7 +1,5 @@
 """The options of `licraft kubernetes run` and `licraft kubernetes scale-down`."""
 
-from __future__ import annotations
-
 import signal
 import sys
 from pathlib import Path

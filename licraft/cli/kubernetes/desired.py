@@ -1,7 +1,5 @@
 """The chart's values that a running pod rereads, so that changing them restarts nothing."""
 
-from __future__ import annotations
-
 from datetime import datetime
 from pathlib import Path
 from typing import Annotated

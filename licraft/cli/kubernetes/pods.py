@@ -4,8 +4,6 @@ A pod that has not started its server yet responds with a `WaitingPod`. This let
 distinguish a pod without data from a pod that they cannot reach.
 """
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor

@@ -3,8 +3,6 @@
 This runs before every upgrade, so it also holds back a rollout while a server is rejoining.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Takes a pod to the point where it may start its server, by the steps of `startup_plan`."""
 
-from __future__ import annotations
-
 import json
 import logging
 import os

@@ -16,8 +16,6 @@ A volume may also be left over from an earlier pool with the same name and Secre
 therefore acts only on what the servers of its own pool instance report.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from datetime import datetime

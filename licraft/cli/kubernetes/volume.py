@@ -1,7 +1,5 @@
 """What a pod's data directory says about the pod's place in the pool."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """`licraft pool allow-empty`: let servers start although their data is gone."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Decoded pool backups, and checks on whether a new backup may overwrite an old one."""
 
-from __future__ import annotations
-
 from contextlib import closing, suppress
 from dataclasses import dataclass
 from datetime import datetime

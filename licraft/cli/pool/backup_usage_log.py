@@ -5,8 +5,6 @@ therefore adds an end event for each open checkout, so that reports count its du
 time of the backup.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta

@@ -1,7 +1,5 @@
 """`licraft pool`: configure, back up and restore a pool."""
 
-from __future__ import annotations
-
 import click
 
 from licraft.cli.pool.allow_empty import allow_empty

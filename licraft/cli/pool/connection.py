@@ -1,7 +1,5 @@
 """`licraft pool connection`: print the file that connects a machine to the pool."""
 
-from __future__ import annotations
-
 from urllib.parse import urlsplit
 
 import click

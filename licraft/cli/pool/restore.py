@@ -1,7 +1,5 @@
 """`licraft pool restore`: restore a backup to new servers or to a pool directory."""
 
-from __future__ import annotations
-
 import glob
 import math
 import os
@@ -13,7 +11,7 @@ from contextlib import ExitStack, suppress
 from datetime import UTC, datetime
 from itertools import chain
 from pathlib import Path
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 import click
 
@@ -262,7 +260,6 @@ if TYPE_CHECKING:
 
 _POLL_S = 0.5
 _ATTEMPTS = 5
-_T = TypeVar("_T")
 
 
 @click.command()
@@ -516,7 +513,7 @@ def _restore_pool_state(client: Client, backup: Backup, wait_s: float) -> int:
     return _retry_request(lambda: client.install_license(backup.license)).index
 
 
-def _retry_request(request: Callable[[], _T]) -> _T:
+def _retry_request[T](request: Callable[[], T]) -> T:
     """Send an idempotent request with retries, since a large request may time out."""
     for _ in range(_ATTEMPTS - 1):
         try:

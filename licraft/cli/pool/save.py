@@ -1,7 +1,5 @@
 """`licraft pool save`: write a backup from which a lost pool can be restored."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import suppress
 from datetime import datetime

@@ -1,7 +1,5 @@
 """`licraft pool set`: change the settings of a running pool."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any, get_args
 

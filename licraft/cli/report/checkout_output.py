@@ -3,8 +3,6 @@
 The rows are printed in batches, because the list can be huge.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator, Sequence
 from datetime import datetime

@@ -1,14 +1,12 @@
 """`licraft report`: report past seat usage and the number of seats needed to meet demand."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Mapping
 from datetime import date, datetime
 from itertools import takewhile
 from operator import attrgetter
 from pathlib import Path
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 import click
 
@@ -41,8 +39,6 @@ if TYPE_CHECKING:
 
     _ProductRow = tuple[str, ProductUsage]
 
-_Row = TypeVar("_Row", bound="UsageRow")
-_Column = TypeVar("_Column")
 _MAX_COLORED_ROWS = 1000
 _NAME_NORMALIZERS = {"user": canonical_user_names, "host": canonical_host_names}
 
@@ -464,7 +460,9 @@ def _print_usage_report(usage_report: UsageReport) -> None:
         _print_breakdown(usage_report)
 
 
-def _name_headings(columns: Mapping[str, _Column], usage_report: UsageReport) -> dict[str, _Column]:
+def _name_headings[ColumnT](
+    columns: Mapping[str, ColumnT], usage_report: UsageReport
+) -> dict[str, ColumnT]:
     in_units = [feature_usage.in_units for feature_usage in usage_report.features]
     return {name_heading(name, in_units): column for name, column in columns.items()}
 
@@ -496,7 +494,7 @@ def _print_products(products: list[tuple[str, ProductUsage]]) -> None:
     print_table(columns, products, ("PEAK", "AT CAP", "WAITED"))
 
 
-def _add_product_column(columns: Columns[_Row], rows: list[_Row]) -> Columns[_Row]:
+def _add_product_column[RowT: UsageRow](columns: Columns[RowT], rows: list[RowT]) -> Columns[RowT]:
     """Insert the column PRODUCT after the first two, if any row has a product."""
     if not any(row.product for row in rows):
         return columns

@@ -4,8 +4,6 @@ Events name no pool. But every server logs the events of its whole pool, so two 
 that cover the same time have events in common.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime, timedelta

@@ -1,7 +1,5 @@
 """Selection of past checkouts from the usage log, for `licraft report checkouts`."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from datetime import datetime, timedelta

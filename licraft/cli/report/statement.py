@@ -1,7 +1,5 @@
 """`licraft report statement`: write a month's signed usage statement for the vendor."""
 
-from __future__ import annotations
-
 import json
 import re
 import time

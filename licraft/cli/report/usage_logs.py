@@ -1,7 +1,5 @@
 """Loading of usage logs for reports, from a server or from local directories."""
 
-from __future__ import annotations
-
 import gc
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress

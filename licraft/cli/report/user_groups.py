@@ -6,8 +6,6 @@ usage log is treated as the user, and the other as the group. As in a policy, `g
 stands for the members of an LDAP group.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator, Mapping
 from functools import cache
@@ -28,7 +26,7 @@ _FORMS = "`user: group` or `group: ann, bob`"
 _WORD = re.compile(r"\w(?:[\w.-]*\w)?")
 _SELECTOR = re.compile(r"(?:host|address|project|app|display|group|without) |=|.*[*?]")
 """Matches group members that are valid in a policy but are not the name of a single user."""
-_FetchMembers = Callable[[], Mapping[str, list[str]]]
+type _FetchMembers = Callable[[], Mapping[str, list[str]]]
 
 
 class _GroupsFileEntry(NamedTuple):

@@ -3,8 +3,6 @@
 The modules that write pool files are slow to import, so only the commands that need them do so.
 """
 
-from __future__ import annotations
-
 import time
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence

@@ -1,7 +1,5 @@
 """`licraft server failovers` and `transfers`: how checkouts and seats moved between servers."""
 
-from __future__ import annotations
-
 from datetime import datetime
 
 import click

@@ -1,7 +1,5 @@
 """`licraft server list`: list the pool's license servers."""
 
-from __future__ import annotations
-
 import click
 
 from licraft.alerts.pool_alerts import servers_for_display

@@ -1,7 +1,5 @@
 """`licraft server priority`: show or change the leader priority list."""
 
-from __future__ import annotations
-
 import click
 from msgspec import UNSET
 

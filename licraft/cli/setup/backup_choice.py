@@ -1,7 +1,5 @@
 """Verifying backups with the server's own readers, and choosing one for `setup --restore`."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import NamedTuple

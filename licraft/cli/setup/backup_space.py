@@ -1,7 +1,5 @@
 """The disk space of setup's backups: thinning them out, and warning before that is necessary."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The reasons why a server would not start or could not be reached, with setup's remedies."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Iterable
 from datetime import UTC, datetime

@@ -3,8 +3,6 @@
 Only a running server can make an ordinary backup, so `setup --uninstall` falls back on these.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 import shutil

@@ -3,8 +3,6 @@
 Each step compares the machine with the pool directory, so a repeated run finishes an earlier one.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 import tempfile

@@ -1,7 +1,5 @@
 """The daily job: backups with retention, and the renewal of certificates."""
 
-from __future__ import annotations
-
 import os
 from contextlib import nullcontext, suppress
 from datetime import UTC, datetime, timedelta

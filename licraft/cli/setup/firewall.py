@@ -1,7 +1,5 @@
 """Opening and closing the server's port in firewalld, ufw or Windows Firewall."""
 
-from __future__ import annotations
-
 import re
 import sys
 from collections.abc import Sequence

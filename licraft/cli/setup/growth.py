@@ -1,7 +1,5 @@
 """What changes when the server that setup has created becomes one of several."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import click

@@ -1,7 +1,5 @@
 """The two files that setup leaves for the administrator, and this machine's own connection."""
 
-from __future__ import annotations
-
 import os
 import re
 import sys

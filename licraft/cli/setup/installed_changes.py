@@ -1,7 +1,5 @@
 """The administrator's changes to /etc/licraft, which deploying the pool directory would undo."""
 
-from __future__ import annotations
-
 import stat
 from collections.abc import Iterator
 from contextlib import contextmanager

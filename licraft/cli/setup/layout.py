@@ -1,7 +1,5 @@
 """Where setup keeps its files, and the choices that it remembers."""
 
-from __future__ import annotations
-
 import errno
 import os
 import sys

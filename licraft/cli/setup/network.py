@@ -1,7 +1,5 @@
 """This machine's names, addresses and ports. Only a DNS lookup sends any packet."""
 
-from __future__ import annotations
-
 import ipaddress
 import re
 import socket

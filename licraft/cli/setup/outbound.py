@@ -4,8 +4,6 @@ Those of the environment are adopted only if license updates need them, and exis
 keep their route.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import sys

@@ -1,7 +1,5 @@
 """Creating the pool directory, and the changes that a repeated setup makes to it."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Running the system's programs and licraft's other commands."""
 
-from __future__ import annotations
-
 import io
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """`licraft setup --restore`: both halves of `licraft pool restore`, for a single server."""
 
-from __future__ import annotations
-
 import math
 import os
 import shutil

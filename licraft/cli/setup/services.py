@@ -1,7 +1,5 @@
 """The ways to run the server on Linux: as a system service, as a user service, or detached."""
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

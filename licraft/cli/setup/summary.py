@@ -1,7 +1,5 @@
 """What setup prints at its end: the server's settings, the next steps and the remaining tasks."""
 
-from __future__ import annotations
-
 import shutil
 import sys
 import textwrap

@@ -1,7 +1,5 @@
 """Moving a pool that a user has set up without root to the machine's own directories."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import stat

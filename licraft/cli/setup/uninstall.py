@@ -1,7 +1,5 @@
 """`licraft setup --uninstall`: removing what setup has added to a machine or an account."""
 
-from __future__ import annotations
-
 import os
 import re
 import sys

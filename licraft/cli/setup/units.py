@@ -1,7 +1,5 @@
 """The systemd units that setup adds to the one that `licraft deploy` installs."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Sequence
 from pathlib import Path

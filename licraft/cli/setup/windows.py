@@ -1,7 +1,5 @@
 """The server as a Windows service: its program, its directories and its scheduled tasks."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 import sys

@@ -1,7 +1,5 @@
 """The exceptions to "one pool" that `licraft site add` and `site set` announce."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from contextlib import suppress
 from typing import TYPE_CHECKING

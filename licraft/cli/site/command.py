@@ -1,7 +1,5 @@
 """`licraft site`: the command group, and the commands with which a parent changes its sites."""
 
-from __future__ import annotations
-
 import re
 from urllib.parse import urlsplit
 

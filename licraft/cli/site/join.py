@@ -1,7 +1,5 @@
 """`licraft site join`: make a pool a site, or change how it reaches its parent."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`licraft site leave`: return a site's seats to its parent, and disconnect."""
 
-from __future__ import annotations
-
 import click
 
 from licraft.cli.common.parameters.options import PoolOptions, with_pool_options

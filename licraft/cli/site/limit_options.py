@@ -1,7 +1,5 @@
 """The options `--floor`, `--cap` and `--lease`, each for one feature or for all."""
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any
@@ -15,7 +13,7 @@ from licraft.schema.fields import MAX_COUNT
 from licraft.schema.sites import SiteLimitsBody, SiteSettings
 from licraft.util.value_parsing import parse_count, parse_duration
 
-LimitChanges = dict[str, dict[str, int | None]]
+type LimitChanges = dict[str, dict[str, int | None]]
 """New values by feature and name of the limit. The feature "" stands for the site's defaults."""
 
 _RESET = "default"

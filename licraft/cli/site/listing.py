@@ -1,7 +1,5 @@
 """`licraft site list` and `licraft site show`."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import click

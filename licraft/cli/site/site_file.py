@@ -4,8 +4,6 @@ It travels by email and through editors, so its contents are one PEM block: shor
 spaces or quotation marks, which can be found inside other text. zlib's checksum reveals damage.
 """
 
-from __future__ import annotations
-
 import base64
 import re
 import ssl

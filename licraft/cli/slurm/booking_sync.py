@@ -14,8 +14,6 @@ No running job may lose its booking:
   ended but left to expire soon, so that the prolog or the next run can still extend it.
 """
 
-from __future__ import annotations
-
 import math
 import time
 from collections.abc import Callable, Iterator, Mapping

@@ -1,7 +1,5 @@
 """What Slurm's controller says about its cluster and its jobs."""
 
-from __future__ import annotations
-
 import os
 import re
 from enum import IntEnum

@@ -10,8 +10,6 @@ recalculate the seats used outside its own jobs. That number can change while th
 the same, for example when a job takes over seats from an interactive user.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 import threading

@@ -6,8 +6,6 @@ any other booking failure the job starts anyway, and its applications check out 
 `booking_sync` updates the booking while the job is running.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import time

@@ -4,8 +4,6 @@ Slurm counts each license separately, and cannot know that several products draw
 A product is therefore reported with as many free seats as the unused units could pay for.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from licraft.core.prices import Price

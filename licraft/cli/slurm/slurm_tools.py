@@ -1,7 +1,5 @@
 """Execution of Slurm's command-line tools, such as `sacctmgr` and `squeue`."""
 
-from __future__ import annotations
-
 import os
 import shlex
 import subprocess

@@ -1,7 +1,5 @@
 """The main loop of `licraft top`, which handles pool updates, keys and signals."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

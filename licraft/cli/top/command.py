@@ -1,7 +1,5 @@
 """`licraft top`: a live view of the pool in the terminal."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import sys

@@ -1,7 +1,5 @@
 """Background tasks of `licraft top` that poll the pool and stream its events."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable

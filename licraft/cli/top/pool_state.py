@@ -1,7 +1,5 @@
 """The last known state of the pool in `licraft top`, and the sort orders for its features."""
 
-from __future__ import annotations
-
 from collections import Counter, deque
 from collections.abc import Callable
 from dataclasses import dataclass, field

@@ -1,10 +1,7 @@
 """Rendering of the `licraft top` screen for a terminal of any size."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from datetime import datetime
-from typing import TypeVar
 
 from rich.cells import set_cell_size
 from rich.text import Text
@@ -42,8 +39,6 @@ from licraft.util.headings import name_heading
 from licraft.util.plurals import format_count
 from licraft.util.user_host_matching import fold_name
 from licraft.util.value_parsing import format_duration
-
-T = TypeVar("T")
 
 _BAR_WIDTH = 16
 _MAX_PRODUCTS = 2
@@ -332,7 +327,7 @@ def _feature_color(feature: FeatureView) -> str:
     return "yellow" if feature.seat_counts.is_full and not feature.obtainable else ""
 
 
-def _render_table(
+def _render_table[T](
     table: Columns[T],
     rows: Sequence[T],
     is_chosen: Callable[[T], bool],

@@ -1,7 +1,5 @@
 """Full-screen terminal control and keyboard decoding for `licraft top`."""
 
-from __future__ import annotations
-
 import os
 import re
 import sys

@@ -1,7 +1,5 @@
 """The user interface state of `licraft top`, and the key bindings that change it."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 

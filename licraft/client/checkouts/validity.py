@@ -18,7 +18,7 @@ The transitions are pure functions that take the current time as an argument.
 
 from __future__ import annotations
 
-from enum import Enum
+from enum import StrEnum
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -27,13 +27,11 @@ EXPIRED = "expired"
 """The loss reason for a seat that no server renewed in time."""
 
 
-class SeatState(str, Enum):
+class SeatState(StrEnum):
     """The state of a seat. A SUSPENDED seat is overdue for renewal, but may still be valid.
 
     The members are strings, so `seat.state == "held"` also works.
     """
-
-    __str__ = str.__str__
 
     HELD = "held"
     SUSPENDED = "suspended"

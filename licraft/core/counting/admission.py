@@ -10,8 +10,6 @@ compare the same quotas, so they cannot disagree with it.
 `core.counting.lease_admission` applies it to the leases of sites.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import replace
 from enum import IntEnum, auto

@@ -14,8 +14,6 @@ codes keep their seats, provided that the old holder has a seat of the renewal
 (`core.licenses.renewals`).
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
 from functools import cached_property, lru_cache

@@ -1,7 +1,5 @@
 """Questions that views put to `core.counting.admission`: what is left, and who is in the way."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from licraft.core.counting.admission import Quota, QuotaKind, iter_quotas

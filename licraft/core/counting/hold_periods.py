@@ -5,8 +5,6 @@ day of its period, beside the other seats that the pool will still hold on that 
 to a holding only if it also fits today, so the excess after a license has shrunk is never extended.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from datetime import date

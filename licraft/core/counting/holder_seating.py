@@ -3,8 +3,6 @@
 Any pairing is safe, because a pair counts toward the terms of both. A good one blocks fewer seats.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Mapping
 from itertools import product

@@ -5,8 +5,6 @@ for one `ttl`. The free pool is available at once. A server therefore keeps at m
 feature's unused seats, rounded down, and returns the others to the free pool.
 """
 
-from __future__ import annotations
-
 from licraft.core.pool.state import PoolState
 from licraft.core.seats.allocation_table import FeatureSeats
 

@@ -1,7 +1,5 @@
 """The seat counts in a site's license, as they follow from its lease and the date."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """What carries over when a license file is replaced. The rule and its preview both use this."""
 
-from __future__ import annotations
-
 from collections import Counter
 from dataclasses import dataclass, replace
 

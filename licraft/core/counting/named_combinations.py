@@ -5,8 +5,6 @@ counts toward what it used there, but only while it may still be running that. C
 their users, so there are two upper bounds: one counts all such users, and one all such claims.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable
 

@@ -4,8 +4,6 @@ After a license change, a user's edition may have no place left for the user's v
 then keeps the edition. While the program runs, other editions have one place fewer for its version.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from licraft.core.counting import named_combinations

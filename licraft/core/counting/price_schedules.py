@@ -1,7 +1,5 @@
 """Which price codes of a license are valid today, and on each later date when that changes."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping
 from datetime import date, timedelta
@@ -22,9 +20,9 @@ from licraft.core.licenses.license_expiry import (
 from licraft.core.prices import Price
 from licraft.core.seats.allocation_table import FeatureSeats
 
-PriceCodes = tuple[tuple[LicenseCode, Price], ...]
+type PriceCodes = tuple[tuple[LicenseCode, Price], ...]
 """Price codes with their prices, in file order."""
-PriceSchedule = tuple[tuple[date, PriceCodes], ...]
+type PriceSchedule = tuple[tuple[date, PriceCodes], ...]
 """A product's valid price codes today and from each later date on which they change."""
 
 

@@ -1,7 +1,5 @@
 """Derives a feature's `SeatCounts` from the replicated state and the use at each server."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Counts of the seats that a parent pool has leased to its sites."""
 
-from __future__ import annotations
-
 from collections import Counter
 from dataclasses import dataclass, field
 

@@ -1,7 +1,5 @@
 """Which of a site's seats their vendor protects from a write-off (`no_write_off`)."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable
 

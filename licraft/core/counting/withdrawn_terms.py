@@ -5,8 +5,6 @@ the programs keep running. The pool remembers what they run, and counts it again
 sells it (`core.rules.holder_claims`).
 """
 
-from __future__ import annotations
-
 import hashlib
 import re
 from collections.abc import Iterable, Sequence

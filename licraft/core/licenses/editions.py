@@ -6,8 +6,6 @@ the key of its price. The pool remembers the edition behind each of these refere
 held seat still counts toward its edition after any number of license changes.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field

@@ -5,8 +5,6 @@ verifies signatures; in this module a license code already carries the result of
 `docs/sell/licenses.rst` describes the rules for users.
 """
 
-from __future__ import annotations
-
 import hashlib
 import re
 from collections.abc import Callable, Iterable, Sequence

@@ -1,7 +1,5 @@
 """The last day on which a feature has any seats, or a product any price. Grace periods follow."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 from datetime import date

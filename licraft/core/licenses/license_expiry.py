@@ -1,7 +1,5 @@
 """How a license's seat counts change over time as its license codes start and expire."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
 from datetime import date, timedelta
 
@@ -21,7 +19,7 @@ _DAY = timedelta(days=1)
 MAX_SCHEDULE_DATES = 50
 """The limit on future dates in a schedule. A feature can have 5,000 codes with distinct dates."""
 
-SeatSchedule = tuple[tuple[date, int], ...]
+type SeatSchedule = tuple[tuple[date, int], ...]
 """A feature's seat count today and from each later date on which the count changes."""
 
 

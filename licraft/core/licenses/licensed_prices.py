@@ -1,7 +1,5 @@
 """The prices that a license offers, each made up of the price codes that have the same terms."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterable
 from dataclasses import dataclass, replace

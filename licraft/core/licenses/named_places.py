@@ -5,8 +5,6 @@ for a newer version also serves a user of an older one. A user of two sets of op
 places. One who has not used a class yet has a single place, of whichever class is left.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Container, Iterable
 from dataclasses import replace

@@ -7,8 +7,6 @@ and until the vendor's waiting time is over. `core.rules.named_users` changes th
 `core.licenses.named_places` counts the places of codes that differ.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field, replace
 from unicodedata import normalize
 

@@ -5,8 +5,6 @@ that was valid beside it, and has not grown since, has not replaced it. Time is 
 of the valid codes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from math import inf

@@ -1,7 +1,5 @@
 """What a pool remembers of the license files that it had before the installed one."""
 
-from __future__ import annotations
-
 import hashlib
 from dataclasses import dataclass, field
 from datetime import date

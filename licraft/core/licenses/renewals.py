@@ -9,15 +9,13 @@ The counters of `core.licenses.license_terms` choose a code by this rule, and
 `core.counting.combinations` enforces it.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Mapping
 
 from licraft.core.licenses.editions import Editions
 from licraft.core.licenses.offer_history import options_of_terms
 
-Renewals = dict[str, frozenset[str]]
+type Renewals = dict[str, frozenset[str]]
 """The digests of the options that renew a code, each with the options that it has dropped."""
 
 

@@ -1,7 +1,5 @@
 """What the holders of a seat run, whichever license code the seat is counted under."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import NamedTuple
 

@@ -3,8 +3,6 @@
 A command that already describes its change serves as its own event.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from licraft.core.client_identity import ClientIdentity

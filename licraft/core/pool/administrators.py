@@ -1,7 +1,5 @@
 """Named administrators, each with a personal access token."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 MAX_ADMINISTRATORS = 200

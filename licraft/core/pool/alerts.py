@@ -3,8 +3,6 @@
 Replication keeps a new leader from repeating or dropping a notification.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 from licraft.core.state_version import added_in_version

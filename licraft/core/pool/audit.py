@@ -5,8 +5,6 @@ state. A line that is altered, removed or moved in one server's audit file there
 both the next line and the other servers' files. `core.rules.audit` creates the records.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 from collections.abc import Iterable, Iterator

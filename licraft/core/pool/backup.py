@@ -8,8 +8,6 @@ depend on the directory, and so are the named users and the sites. A site's own 
 its connection to the parent, but no lease. `core.backup_parts` splits a large backup into parts.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import replace
 

@@ -8,8 +8,6 @@ As in BGP route flap damping (RFC 2439), a penalty score detects such a server. 
 time the server comes up, and falls by 1 with every lease renewal.
 """
 
-from __future__ import annotations
-
 SINCE = 4
 """The first state version that tracks penalties."""
 _PENALTY_PER_START = 6

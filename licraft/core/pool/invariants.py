@@ -3,8 +3,6 @@
 A server that detects a violation stops.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 

@@ -4,8 +4,6 @@ A group's members are one string with a name on each line. Servers encode, decod
 state on the event loop, and one long string costs far less there than thousands of short ones.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 

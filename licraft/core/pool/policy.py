@@ -3,8 +3,6 @@
 The policy is a text with a revision number. `licraft.policies` parses it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 

@@ -1,7 +1,5 @@
 """The server priority list: the order in which clients try the servers."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from licraft.core.pool.state import PoolState, ServerState, ServerStatus

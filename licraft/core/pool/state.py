@@ -4,8 +4,6 @@ Only `core.apply` changes this state. Snapshots store fields by position, so the
 commands (see `core.log.commands`) apply here too.
 """
 
-from __future__ import annotations
-
 import hashlib
 from dataclasses import dataclass, field
 from datetime import date

@@ -1,7 +1,5 @@
 """Fast copies of the replicated state, for dry runs of commands."""
 
-from __future__ import annotations
-
 import types
 import typing
 from collections.abc import Callable

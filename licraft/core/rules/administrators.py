@@ -1,7 +1,5 @@
 """Rules for adding and removing named administrators and their access tokens."""
 
-from __future__ import annotations
-
 from licraft.core.command_outcomes import (
     DONE,
     NO_EFFECT,

@@ -3,8 +3,6 @@
 `core.pool.alerts` defines the state.
 """
 
-from __future__ import annotations
-
 from licraft.core.command_outcomes import DONE, CommandOutcome
 from licraft.core.log.commands import RecordAlerts
 from licraft.core.log.events import Event

@@ -5,8 +5,6 @@ cannot influence its wording. Records are replicated state too: servers of diffe
 produce identical text, even if names in the code change.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterator
 from dataclasses import fields, is_dataclass, replace

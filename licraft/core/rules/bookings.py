@@ -5,8 +5,6 @@ The replicated state lists every step's checkout, which lets a server that has l
 recover them.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from dataclasses import replace
 

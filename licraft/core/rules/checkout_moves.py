@@ -5,8 +5,6 @@ down, the peer takes the checkout over without asking (adoption). Adoption is al
 checkout was still valid when the client learned of the failure.
 """
 
-from __future__ import annotations
-
 from licraft.core.command_outcomes import (
     DONE,
     NO_EFFECT,

@@ -1,7 +1,5 @@
 """Rules that keep the quota claims of shared and lingering seats in step with their holders."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from licraft.core.command_outcomes import (

@@ -16,8 +16,6 @@ there, and for what the holders run (`core.rules.site_holders`). In state versio
 the site's withdrawn classes instead, and counts those that are sold again.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import replace

@@ -4,8 +4,6 @@ Changes are staged in small log entries and then take effect together, so that a
 one group to another is never in neither.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from licraft.core.command_outcomes import DONE, NO_EFFECT, CommandOutcome

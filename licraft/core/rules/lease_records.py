@@ -1,7 +1,5 @@
 """Stores a site's leases at its parent, each with its pool-held seats and its quota claim."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from math import ceil
 

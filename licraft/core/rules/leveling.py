@@ -1,7 +1,5 @@
 """The steps by which the quota rules raise and lower a group's charge (see `core.leveling`)."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Mapping
 from dataclasses import replace

@@ -5,8 +5,6 @@ server that installs one vendor's file first merges in the other vendors' codes.
 expire according to the pool clock (`core.rules.pool_clock`).
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections import Counter
 from collections.abc import Iterable, Iterator

@@ -14,8 +14,6 @@ new server's vote for the old one's, which could produce two leaders. `BindServe
 generation to one data directory before it can vote.
 """
 
-from __future__ import annotations
-
 from licraft.core.command_outcomes import (
     DONE,
     NO_EFFECT,

@@ -3,8 +3,6 @@
 A command may be proposed before an upgrade and applied after it, so each rule upgrades its key.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from math import ceil
 

@@ -4,8 +4,6 @@ Each policy has a revision number. The higher number wins, regardless of which s
 policy.
 """
 
-from __future__ import annotations
-
 from licraft.core.command_outcomes import (
     NO_EFFECT,
     CommandEffect,

@@ -6,8 +6,6 @@ correct a wrong jump, an administrator can undo it for several days afterward. T
 while the pool was granting seats can never be undone.
 """
 
-from __future__ import annotations
-
 from datetime import date
 
 from licraft.core.command_outcomes import NO_EFFECT, CommandEffect, CommandOutcome

@@ -1,7 +1,5 @@
 """Rules that restore the backup of a lost pool into a new pool."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import replace
 

@@ -8,8 +8,6 @@ borrow for a failover first waits for the leader to lend.
 A single command updates both the lender and the borrower, so a seat is never at both.
 """
 
-from __future__ import annotations
-
 from licraft.core.command_outcomes import (
     DONE,
     NO_EFFECT,

@@ -4,8 +4,6 @@ No holder loses a seat because of these commands. The state records how many sea
 release, and the server releases them as they become free.
 """
 
-from __future__ import annotations
-
 from dataclasses import fields, replace
 
 from licraft.core.command_outcomes import (

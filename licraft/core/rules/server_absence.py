@@ -4,8 +4,6 @@ An *absence* lasts while any server is stopping, down or drained. Switching borr
 protects only a server's own share. When all servers are back, each gets its share again.
 """
 
-from __future__ import annotations
-
 from licraft.core.pool.state import PoolState
 from licraft.core.seat_distribution import split_seats_evenly
 from licraft.core.seats.allocation_table import FeatureSeats

@@ -7,8 +7,6 @@ renewal, or the log index at which it went down. The command has no effect if th
 or renewed its lease since then.
 """
 
-from __future__ import annotations
-
 from licraft.core.command_outcomes import DONE, NO_EFFECT, STALE, CommandOutcome
 from licraft.core.counting import admission
 from licraft.core.log.commands import Reclaim, RenewLease, ServerDown, ServerUp

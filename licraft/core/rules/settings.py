@@ -3,8 +3,6 @@
 The others are the grace of jobs, the contacts, the public view, notifications and backups.
 """
 
-from __future__ import annotations
-
 from datetime import date
 
 from licraft.core.command_outcomes import (

@@ -1,7 +1,5 @@
 """A parent pool's rules for adding, changing, writing off and removing its sites."""
 
-from __future__ import annotations
-
 from licraft.core.command_outcomes import (
     DONE,
     CommandEffect,

@@ -7,8 +7,6 @@ until the site reports what really runs. It pairs those holders with the leased 
 claim, without seats, for the terms that the seats lack.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Mapping
 from functools import partial
@@ -35,7 +33,7 @@ from licraft.core.site_records.sites import (
 )
 
 _ANYTHING = (RunningTerms(ANY_OPTIONS, "", ""),)
-_Bounds = tuple[SeatsByHolder, ...]
+type _Bounds = tuple[SeatsByHolder, ...]
 
 
 def record_leases(

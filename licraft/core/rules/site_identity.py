@@ -5,8 +5,6 @@ pool renews its lease afterward, the candidate is a duplicate. `server.sites.par
 decides when the current pool has been silent for long enough.
 """
 
-from __future__ import annotations
-
 from licraft.core.command_outcomes import DONE, NO_EFFECT, CommandOutcome
 from licraft.core.log.commands import AdmitSitePool, RecordSiteCandidate
 from licraft.core.log.events import Event, SiteChanged

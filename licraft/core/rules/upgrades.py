@@ -1,7 +1,5 @@
 """Rules that advance the pool's state version (see `core.state_version`)."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from licraft.core.counting.lease_admission import make_lease_claim

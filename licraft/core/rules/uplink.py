@@ -1,7 +1,5 @@
 """A site's rules for the seats that it leases from its parent (see `core.site_records.uplink`)."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from licraft.core.command_outcomes import (

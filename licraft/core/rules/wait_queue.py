@@ -3,8 +3,6 @@
 `core.seats.wait_queue` defines the state.
 """
 
-from __future__ import annotations
-
 from licraft.core.command_outcomes import (
     DONE,
     NO_EFFECT,

@@ -9,12 +9,9 @@ with no negative term, so that no seat is ever in two places:
 sites. `deployed` counts all seats in service.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import date
-from typing import TypeVar
 
 from licraft.core.licenses.license import UNCOUNTED_SEATS, CodeStatus, Entitlement
 from licraft.core.product_version import SeatsByVersion, version_coverage_sort_key
@@ -650,9 +647,8 @@ def _copy_entitlement(seats: FeatureSeats, entitlement: Entitlement | None, new_
         seats.above_target = {}
 
 
-_T = TypeVar("_T")
 _NO_LIMITS = BorrowingLimits()
 
 
-def _first_not_none(first: _T | None, other: _T | None) -> _T | None:
+def _first_not_none[T](first: T | None, other: T | None) -> T | None:
     return other if first is None else first

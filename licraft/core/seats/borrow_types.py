@@ -1,7 +1,5 @@
 """Value types that the borrowing commands and the allocation table both use."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from enum import StrEnum
 

@@ -4,8 +4,6 @@ Servers use these functions to decide which commands to propose. The rules in
 `core.rules.seat_borrowing` apply those commands.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Mapping
 

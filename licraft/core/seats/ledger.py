@@ -7,8 +7,6 @@ A server may have a million checkouts and must stay responsive, so no operation 
 ledger is split into many small shards because resizing one large dict would block the server.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from heapq import heappop, heappush
 from typing import Any, Final, Protocol

@@ -10,8 +10,6 @@ The ID of a job step's checkout is prefixed with the job and the booking's log i
 contains an `@`.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping
 from dataclasses import dataclass, field

@@ -3,8 +3,6 @@
 The waiting requests themselves exist only in the memory of the server that received them.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 MAX_QUOTAS = 20_000

@@ -1,7 +1,5 @@
 """Records of pools that join, replace and leave sites."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 SINCE = 5

@@ -5,8 +5,6 @@ A *site* is another pool, which has no license file and leases its seats (see
 these records.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections import Counter
 from collections.abc import Mapping

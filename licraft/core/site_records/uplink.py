@@ -6,8 +6,6 @@ that grows and shrinks. `core.rules.uplink` changes this record, and `core.site_
 the parent's side.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from datetime import date
 

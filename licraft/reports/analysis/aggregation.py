@@ -1,7 +1,5 @@
 """Aggregation of a feature's usage by local hour, day and month."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from datetime import date, datetime, timedelta
 

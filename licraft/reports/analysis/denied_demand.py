@@ -8,8 +8,6 @@ A *streak* is the consecutive denials of one requester (a user on a host), up to
 Each product of a counted feature has its own streaks and its own median.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from itertools import count
 from typing import NamedTuple

@@ -11,8 +11,6 @@ that removes them, and the running sum of the deltas in time order is the number
 in demand. A year has millions of deltas, so they are processed as NumPy arrays.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections import Counter
 from collections.abc import Iterable, Sequence

@@ -1,7 +1,5 @@
 """The usage of each feature by user, host, group or site."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable, Mapping
 from itertools import repeat
 
@@ -15,8 +13,8 @@ from licraft.reports.log.columns import Integers
 from licraft.reports.log.summarizer import Requester
 from licraft.reports.model.usage_model import UsageRow
 
-GroupingKey = Callable[[Requester], str]
-NameUnifier = Callable[[Collection[str]], Mapping[str, str]]
+type GroupingKey = Callable[[Requester], str]
+type NameUnifier = Callable[[Collection[str]], Mapping[str, str]]
 
 
 class GroupAggregator:

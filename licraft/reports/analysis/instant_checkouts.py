@@ -4,8 +4,6 @@ Reports count such a checkout for the whole millisecond, in which its seats may 
 other checkouts. Only the checkouts that began earlier and ended later are known to overlap with it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 

@@ -4,8 +4,6 @@ While the pool is full, a user's requests may all wait or be denied for lack of 
 seats would have served only as many as the user's limit allows.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """The places of the features that are licensed to named users, and the people who got none."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping
 
@@ -18,7 +16,7 @@ from licraft.reports.model.usage_model import FeatureUsage
 from licraft.schema.named_users import NamedUserCounts
 from licraft.schema.usage_report import NamedUsage
 
-_People = dict[tuple[str, str], int]
+type _People = dict[tuple[str, str], int]
 """A time for each person, who has either a user name or a pseudonym."""
 
 

@@ -1,7 +1,5 @@
 """The usage of a counted feature by product, which says what its units are needed for."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import numpy as np

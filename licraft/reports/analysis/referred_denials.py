@@ -1,7 +1,5 @@
 """A site's denials after which the client went on to the parent pool, whose answer counts."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Sequence
 from itertools import count

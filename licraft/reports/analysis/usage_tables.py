@@ -3,8 +3,6 @@
 Times are milliseconds since the period began.
 """
 
-from __future__ import annotations
-
 import zlib
 from array import array
 from collections import defaultdict
@@ -12,7 +10,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import cached_property
 from itertools import count, islice, pairwise
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 import msgspec
 import numpy as np
@@ -112,9 +110,6 @@ class Loops(NamedTuple):
     times: Integers
     held: Integers
     below: Integers
-
-
-_Rows = TypeVar("_Rows", Checkouts, Denials, Loops)
 
 
 @dataclass(slots=True)
@@ -355,7 +350,7 @@ class UsageTables:
             line = msgspec.json.encode(_decode_requesters(line)[0]._replace(site=site))
         return self._clients[line]
 
-    def _select(self, rows: _Rows, product: str) -> _Rows:
+    def _select[RowsT: (Checkouts, Denials, Loops)](self, rows: RowsT, product: str) -> RowsT:
         if not product:
             return rows
         names, of_client = self.product_index

@@ -6,8 +6,6 @@ in time order once no more are expected. Memory therefore holds only the open ch
 of buffered events.
 """
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from bisect import bisect_right, insort
 from collections import defaultdict, deque

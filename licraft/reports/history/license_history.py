@@ -1,7 +1,5 @@
 """Reconstruction of the number of licensed seats over time from license change events."""
 
-from __future__ import annotations
-
 import math
 from bisect import bisect_right
 from collections import Counter
@@ -10,7 +8,7 @@ from operator import itemgetter
 
 from licraft.schema.events import SeatChange
 
-LicensedSeatHistory = list[tuple[float, int | None]]
+type LicensedSeatHistory = list[tuple[float, int | None]]
 """A feature's (start time, licensed seats) pairs, newest first.
 
 The seats are None if unknown, and `UNCOUNTED_SEATS` while the feature was uncounted.

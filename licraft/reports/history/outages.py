@@ -1,7 +1,5 @@
 """Reconstruction of the times at which servers were down, from the events in a usage log."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ A leveled checkout accounts for a part of its group's charge, and that part chan
 member of the group ends. Reports still count it as one checkout.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import KeysView
 from operator import attrgetter

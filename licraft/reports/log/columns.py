@@ -1,7 +1,5 @@
 """Encoding and decoding of the integer columns in a log summary."""
 
-from __future__ import annotations
-
 import zlib
 from collections.abc import Iterable, Mapping, Sequence
 from functools import lru_cache

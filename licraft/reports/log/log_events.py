@@ -1,7 +1,5 @@
 """Decoding, merging and deduplication of the events in usage logs."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime

@@ -5,8 +5,6 @@ reuses the ID of a checkout that the report is still tracking. Plain checkouts t
 summary and end in the next are matched in bulk, because a busy pool has thousands at each boundary.
 """
 
-from __future__ import annotations
-
 import zlib
 from collections.abc import Iterable, Iterator
 from datetime import datetime

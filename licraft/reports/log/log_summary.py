@@ -9,8 +9,6 @@ of a denied request depends on the median checkout duration of the report's peri
 group depends on the groups file, and days depend on the reader's time zone.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass
 

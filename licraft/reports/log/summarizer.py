@@ -1,7 +1,5 @@
 """Computation of the summary of a run of events. `log_summary` describes the result."""
 
-from __future__ import annotations
-
 import zlib
 from collections import defaultdict
 from collections.abc import Container, Iterable, Sequence

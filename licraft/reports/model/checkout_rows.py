@@ -1,7 +1,5 @@
 """The data model of the checkout history, printed by `licraft report checkouts --json`."""
 
-from __future__ import annotations
-
 from datetime import datetime
 from typing import Literal
 

@@ -1,7 +1,5 @@
 """Date helpers that turn the days a user asks for into the time range of a report."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from datetime import date, datetime, timedelta, tzinfo
 

@@ -1,7 +1,5 @@
 """Purchase recommendations and denial summaries for usage reports, as sentences."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Sequence
 from operator import itemgetter

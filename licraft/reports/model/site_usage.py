@@ -4,8 +4,6 @@ Each site's log is replayed by a builder of its own (`add_site`), which adds to 
 Server names and checkout IDs may therefore be the same at several sites.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from datetime import datetime

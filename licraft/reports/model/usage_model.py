@@ -1,7 +1,5 @@
 """The data model of a usage report, as printed by `licraft report usage --json`."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 
 from msgspec import UNSET, Struct, UnsetType

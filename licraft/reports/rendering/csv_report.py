@@ -4,8 +4,6 @@ A spreadsheet's list separator depends on its locale, so it may split lines at c
 commas. Text that looks like a formula is therefore escaped after every possible separator.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from functools import cache

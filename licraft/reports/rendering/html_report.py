@@ -1,7 +1,5 @@
 """Rendering of a usage report as a single, self-contained and printable HTML file."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from datetime import datetime, timedelta
 from html import escape

@@ -1,7 +1,5 @@
 """SVG bar charts of the seats needed per day or month, compared with the seats available."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from html import escape
 from typing import NamedTuple

@@ -3,8 +3,6 @@
 It shows the licensed seats, the demand and the seats needed for each feature.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from datetime import timedelta
 from itertools import pairwise

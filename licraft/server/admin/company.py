@@ -1,12 +1,10 @@
 """Handlers at a parent that cover its sites too: lists, release requests and revocations."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 from operator import attrgetter
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 import msgspec
 from msgspec.structs import replace
@@ -42,8 +40,6 @@ from licraft.server.sites.operations import (
 from licraft.server.sites.parent.calls import CallResult, SiteCalls
 from licraft.util.text_input import to_safe_line
 
-_T = TypeVar("_T")
-
 _LIST_AGE_PER_SITE_S, _USE_AGE_PER_SITE_S = 0.02, 0.05
 """Results are reused for this long for each site, so polling costs the same with any number."""
 _MIN_USE_AGE_S = 0.25
@@ -57,8 +53,8 @@ _MAX_TEXT_CHARS = 400
 
 
 @dataclass(slots=True)
-class _SiteResults(Generic[_T]):
-    found: dict[str, _T] = field(default_factory=dict)
+class _SiteResults[T]:
+    found: dict[str, T] = field(default_factory=dict)
     unreached: list[UnreachedSite] = field(default_factory=list)
 
 
@@ -136,20 +132,20 @@ class CompanyHandlers:
         sites = (each for each in self.context.state.sites.items() if not each[1].has_left)
         return sorted(n for n, site in sites if site.instance or site.restored_limits is not None)
 
-    def _query(
+    def _query[T](
         self,
         names: list[str],
         query: Listing,
-        kind: type[_T],
-        label: Callable[[str, _T], _T],
+        kind: type[T],
+        label: Callable[[str, T], T],
         is_guest: bool,
-    ) -> Awaitable[_SiteResults[_T]]:
+    ) -> Awaitable[_SiteResults[T]]:
         """Start a query, or share the result of an equal one that is running or recent."""
         loop = asyncio.get_running_loop()
         key = msgspec.json.encode((names, query))
         if key not in self._queries:
             if not (names and self._take_allowance(len(names), is_guest)):
-                skipped: asyncio.Future[_SiteResults[_T]] = loop.create_future()
+                skipped: asyncio.Future[_SiteResults[T]] = loop.create_future()
                 skipped.set_result(_SiteResults({}, [UnreachedSite(n, BUSY) for n in names]))
                 return skipped
             age_s = _LIST_AGE_PER_SITE_S * len(names)
@@ -166,10 +162,10 @@ class CompanyHandlers:
         self._busy_until_s[is_guest] = busy_until_s + max(calls, _MIN_CALLS) / rate
         return True
 
-    async def _fetch(
-        self, names: list[str], query: Operation, kind: type[_T], label: Callable[[str, _T], _T]
-    ) -> _SiteResults[_T]:
-        results: _SiteResults[_T] = _SiteResults()
+    async def _fetch[T](
+        self, names: list[str], query: Operation, kind: type[T], label: Callable[[str, T], T]
+    ) -> _SiteResults[T]:
+        results: _SiteResults[T] = _SiteResults()
         for name, outcome in (await self.calls.call(names, query, is_query=True)).items():
             if isinstance(outcome, UnreachedSite):
                 results.unreached.append(outcome)
@@ -230,7 +226,7 @@ class CompanyHandlers:
         operation = RevokeCheckout(checkout, requester.who, requester.where)
         return await self._call_site(site, operation, type(None))
 
-    async def _call_site(self, site: str, operation: Operation, kind: type[_T]) -> _T | Problem:
+    async def _call_site[T](self, site: str, operation: Operation, kind: type[T]) -> T | Problem:
         if site not in self.context.state.sites:
             return unknown_site_error(self.context.state, site)
         outcome = (await self.calls.call([site], operation, is_query=False))[site]

@@ -1,7 +1,5 @@
 """A site's leader carries out its parent's calls (see `server.sites.parent.calls`)."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from contextlib import suppress

@@ -7,8 +7,6 @@ A booking with a future start time holds no seats until then. At the start time 
 them, queued as if the request had arrived when the booking was made.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from datetime import datetime
@@ -76,7 +74,7 @@ _RETRY_DELAY_S = 30.0
 shortage.
 """
 
-_PlannedBooking = tuple[str, tuple[tuple[str, int], ...]]
+type _PlannedBooking = tuple[str, tuple[tuple[str, int], ...]]
 """A job id and the (feature, seats) pairs of its planned booking."""
 
 

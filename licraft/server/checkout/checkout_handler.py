@@ -5,8 +5,6 @@ seats. Most take unused seats and are answered synchronously from memory. The re
 `SeatAcquirer`, which can wait.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Awaitable, Callable
 from functools import partial

@@ -13,8 +13,6 @@ A checkout is not restored if this server knows that it was checked in or revoke
 are incomplete, it may grant new seats, subject to the policy (see `Tombstones`).
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Mapping
 from contextlib import AbstractContextManager

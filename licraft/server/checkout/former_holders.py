@@ -9,8 +9,6 @@ Such a client asks for new seats with its old token in `instead_of`. Two things 
 Neither affects safety: seats are only freed later, or granted in another order.
 """
 
-from __future__ import annotations
-
 import asyncio
 
 from licraft.core.log.commands import RequestHandover

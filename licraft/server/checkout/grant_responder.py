@@ -1,7 +1,5 @@
 """The last two steps of every checkout: sign its license proof, and build its response."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from licraft.core.seats.pool_held_seats import is_step_checkout

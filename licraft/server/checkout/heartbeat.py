@@ -4,8 +4,6 @@ Requests are answered synchronously from memory. A handler returns an awaitable 
 wait for another server.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Awaitable
@@ -48,8 +46,8 @@ _FORWARD_TIMEOUT_S = 0.3
 _COMMIT_TIMEOUT_S = 1.5
 
 HeartbeatsResult = tuple[int, HeartbeatAnswer | Problem]
-CheckinResult = tuple[int, CheckinAnswer | Problem]
-_Waiting = dict[HeartbeatEntry, asyncio.Future[HeartbeatResult]]
+type CheckinResult = tuple[int, CheckinAnswer | Problem]
+type _Waiting = dict[HeartbeatEntry, asyncio.Future[HeartbeatResult]]
 
 
 class HeartbeatCheckinHandler:

@@ -5,8 +5,6 @@ cost Raft log entries each time, so the receiving server only relays the heartbe
 renews the checkout, under its own lease, exactly as if the client had reached it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 
 import msgspec
@@ -20,8 +18,8 @@ from licraft.server.context import ServerContext
 from licraft.server.seats.checkout_ownership import find_client_checkout, locate_checkout
 from licraft.server.seats.grants import GrantManager
 
-_Response = tuple[int, HeartbeatAnswer | Problem]
-HeartbeatFunction = Callable[[HeartbeatRequest], _Response | Awaitable[_Response]]
+type _Response = tuple[int, HeartbeatAnswer | Problem]
+type HeartbeatFunction = Callable[[HeartbeatRequest], _Response | Awaitable[_Response]]
 
 
 class CheckoutHeartbeat(msgspec.Struct, array_like=True, frozen=True):

@@ -4,8 +4,6 @@ An ordinary checkout that its client never receives expires within a `ttl`. Thes
 days, so `no_quorum` is answered only if the request certainly has no effect.
 """
 
-from __future__ import annotations
-
 import asyncio
 
 from msgspec import structs

@@ -15,8 +15,6 @@ each get a proof for the same seat. Clients of the earliest releases are exempt,
 retry with a new nonce.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable
 from dataclasses import replace
@@ -73,7 +71,7 @@ _UNITS_MIN_VERSION = 5
 """Servers of earlier state versions would drop the units' code from a proof that they relay."""
 _NO_CLAIM = QuotaClaim((), "", 0)
 
-_Seats = LedgerCheckout | TokenFields
+type _Seats = LedgerCheckout | TokenFields
 
 
 class _DeliveredCodes:

@@ -4,8 +4,6 @@ Each feature gets a separate checkout with its own id and token, so heartbeats, 
 failover need no special handling. `SeatAcquirer` does the waiting.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
 
@@ -27,7 +25,7 @@ from licraft.server.checkout.retries import RetryResolver
 from licraft.server.seats.grants import GrantManager
 from licraft.server.seats.token_fields import client_fields
 
-CheckoutsResult = tuple[int, CheckoutsAnswer | Problem]
+type CheckoutsResult = tuple[int, CheckoutsAnswer | Problem]
 
 
 class MultiFeatureHandler:

@@ -5,8 +5,6 @@ from this server to the replicated state (see `core.seats.pool_held_seats`), so 
 cannot affect them.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator
 from dataclasses import replace
@@ -97,7 +95,9 @@ _OFFLINE_RULE_CODES = (DenialCode.EXCLUDED, DenialCode.LIMIT_REACHED, DenialCode
 _FINGERPRINT_MIN_VERSION = 3
 """The first state version in which `PoolHeldSeats.held_for` stores the machine fingerprint."""
 
-CheckoutFunction = Callable[[SeatRequest, CodeFilter], CheckoutResult | Awaitable[CheckoutResult]]
+type CheckoutFunction = Callable[
+    [SeatRequest, CodeFilter], CheckoutResult | Awaitable[CheckoutResult]
+]
 
 
 class OfflineCheckoutHandler:

@@ -3,8 +3,6 @@
 Such an application checks its seats in again and does not start, so no denial records the failure.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from dataclasses import dataclass

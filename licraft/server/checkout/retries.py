@@ -13,12 +13,9 @@ allocation, so it cannot cause an over-issue. It ends when its client reports it
 `ending.duplicates`), or else expires.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
-from typing import TypeVar
 
 import msgspec
 from msgspec import UNSET, structs
@@ -54,9 +51,8 @@ from licraft.server.seats.checkout_ownership import (
 from licraft.server.seats.grants import GrantManager
 from licraft.server.seats.token_fields import client_fields
 
-RequestT = TypeVar("RequestT", CheckoutRequest, CheckoutsRequest)
-_Response = tuple[int, Authorization | CheckoutsAnswer | Problem]
-_Result = tuple[int, list[Authorization] | Problem]
+type _Response = tuple[int, Authorization | CheckoutsAnswer | Problem]
+type _Result = tuple[int, list[Authorization] | Problem]
 
 _MAX_RETRIED_IDS = 10_000
 _SUPERSEDED = Problem(409, DenialCode.SUPERSEDED, "a retry of this request has taken its place")
@@ -150,7 +146,7 @@ class RetryResolver:
         self._batcher = RpcBatcher(context, RETRY_RPC)
         context.peers.register(RETRY_RPC, lambda _, retries: self._find_all_locally(retries))
 
-    async def run(
+    async def run[RequestT: (CheckoutRequest, CheckoutsRequest)](
         self,
         request: RequestT,
         parts: Sequence[CheckoutRequest],

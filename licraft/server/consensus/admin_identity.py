@@ -5,8 +5,6 @@ The API layer sets `REQUESTER` for each request that requires an admin token, an
 have no requester and are committed unwrapped.
 """
 
-from __future__ import annotations
-
 from contextvars import ContextVar
 from dataclasses import dataclass
 

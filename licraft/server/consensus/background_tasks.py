@@ -1,15 +1,11 @@
 """Schedules the periodic work of a server and owns its background tasks."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import Coroutine, Hashable
-from typing import Any, TypeVar
+from typing import Any
 
 from licraft.system.task_error_logging import log_task_failure
-
-_T = TypeVar("_T")
 
 
 class IntervalTimer:
@@ -39,7 +35,7 @@ class BackgroundTasks:
         self._tasks: dict[Hashable, asyncio.Task[Any]] = {}
         self._detached: set[asyncio.Task[None]] = set()
 
-    def start(self, coroutine: Coroutine[Any, Any, _T], key: Hashable = None) -> asyncio.Task[_T]:
+    def start[T](self, coroutine: Coroutine[Any, Any, T], key: Hashable = None) -> asyncio.Task[T]:
         """Start a task that is cancelled when the server stops.
 
         A `key` names the task for `is_running` and `cancel`. It must not belong to a running task.

@@ -8,8 +8,6 @@ A clock that is briefly wrong after each boot therefore has no effect. Nor can a
 kept alive by running the server only briefly, or with a different wrong clock each time.
 """
 
-from __future__ import annotations
-
 from typing import Annotated
 
 import msgspec

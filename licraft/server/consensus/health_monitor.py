@@ -13,8 +13,6 @@ These rules only ever prevent a server from renewing, coming up or leading. They
 to be granted twice.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 from collections import deque

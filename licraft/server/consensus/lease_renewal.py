@@ -5,8 +5,6 @@ server that is not contacted in time proposes its own renewal. A lease is measur
 server created the renewal, so a slow commit cannot extend it.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 

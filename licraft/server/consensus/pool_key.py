@@ -1,7 +1,5 @@
 """The pool's signing key pair, which every server derives from the pool's secret."""
 
-from __future__ import annotations
-
 import os
 from binascii import b2a_base64
 from contextlib import suppress

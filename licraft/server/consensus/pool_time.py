@@ -8,8 +8,6 @@ error, such as after a boot with a dead clock battery, could expire licenses. `S
 those hours, and saves the count to a file so that it survives restarts.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from datetime import UTC, datetime, time

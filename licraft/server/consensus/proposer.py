@@ -9,8 +9,6 @@ A log entry costs every server far more than a command does. During a burst, `su
 `try_commit_batched` therefore delay their commands briefly, so that many share an entry.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections import deque

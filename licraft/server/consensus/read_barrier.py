@@ -5,8 +5,6 @@ previous request. The follower therefore first catches up with the leader. This 
 no leader responds promptly, the request proceeds anyway.
 """
 
-from __future__ import annotations
-
 from licraft.server.consensus.rpc import Rpc, msgpack_codec
 from licraft.server.consensus.rpc_batcher import RpcBatcher
 from licraft.server.context import ServerContext

@@ -4,8 +4,6 @@ It raises InvariantBroken, which stops the process, on an entry from a newer rel
 inconsistent state. Continuing would make this server diverge from its peers or grant a seat twice.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable, Mapping

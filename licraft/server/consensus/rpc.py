@@ -6,13 +6,11 @@ registers a handler with `PeerRpc`. Prefixes and encodings are a released format
 different releases run side by side during an upgrade.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from inspect import isawaitable
 from types import UnionType
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -20,22 +18,18 @@ from licraft.errors import PeerUnreachable
 from licraft.replication.engine import Engine
 from licraft.server.consensus.replicated_state import ReplicatedState
 
-_T = TypeVar("_T")
-_Request = TypeVar("_Request")
-_Response = TypeVar("_Response")
-
 
 @dataclass(frozen=True, slots=True)
-class Codec(Generic[_T]):
+class Codec[T]:
     """Converts a request or a response to bytes and back."""
 
-    encode: Callable[[_T], bytes]
-    decode: Callable[[bytes], _T]
+    encode: Callable[[T], bytes]
+    decode: Callable[[bytes], T]
 
 
-def msgpack_codec(
-    kind: type[_T] | UnionType, encode: Callable[[_T], bytes] = msgspec.msgpack.encode
-) -> Codec[_T]:
+def msgpack_codec[T](
+    kind: type[T] | UnionType, encode: Callable[[T], bytes] = msgspec.msgpack.encode
+) -> Codec[T]:
     """Return the MessagePack codec for a type, optionally with a custom encoder."""
     return Codec(encode, msgspec.msgpack.Decoder(kind).decode)
 
@@ -46,12 +40,12 @@ TEXT: Codec[str] = Codec(str.encode, lambda data: data.decode(errors="replace"))
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class Rpc(Generic[_Request, _Response]):
+class Rpc[RequestT, ResponseT]:
     """One kind of request between servers, and the type of its response."""
 
     prefix: bytes
-    request: Codec[_Request]
-    response: Codec[_Response]
+    request: Codec[RequestT]
+    response: Codec[ResponseT]
     since: int = 0
     """The state version of the first release that handles this RPC."""
     flushes_ledger: bool = False
@@ -59,7 +53,7 @@ class Rpc(Generic[_Request, _Response]):
     tag: str = ""
     """Identifies an RPC without a prefix: its request is an array that starts with this tag."""
 
-    def encode(self, request: _Request) -> bytes:
+    def encode(self, request: RequestT) -> bytes:
         """Return a request as it is sent over the wire."""
         return self.prefix + self.request.encode(request)
 
@@ -94,25 +88,25 @@ class PeerRpc:
         member = self._replicated.state.servers.get(server)
         return member is not None and member.max_state_version >= rpc.since
 
-    async def call(
-        self, server: str, rpc: Rpc[_Request, _Response], request: _Request, timeout_s: float
-    ) -> _Response:
+    async def call[RequestT, ResponseT](
+        self, server: str, rpc: Rpc[RequestT, ResponseT], request: RequestT, timeout_s: float
+    ) -> ResponseT:
         """Send a request and return the response; raises PeerUnreachable or MsgspecError."""
         return rpc.response.decode(await self._engine.ask(server, rpc.encode(request), timeout_s))
 
-    async def try_call(
-        self, server: str, rpc: Rpc[_Request, _Response], request: _Request, timeout_s: float
-    ) -> _Response | None:
+    async def try_call[RequestT, ResponseT](
+        self, server: str, rpc: Rpc[RequestT, ResponseT], request: RequestT, timeout_s: float
+    ) -> ResponseT | None:
         """Like `call`, but return None if the server is unreachable or its response is invalid."""
         try:
             return await self.call(server, rpc, request, timeout_s)
         except PeerUnreachable, msgspec.MsgspecError:
             return None
 
-    def register(
+    def register[RequestT, ResponseT](
         self,
-        rpc: Rpc[_Request, _Response],
-        handler: Callable[[str, _Request], _Response | Awaitable[_Response]],
+        rpc: Rpc[RequestT, ResponseT],
+        handler: Callable[[str, RequestT], ResponseT | Awaitable[ResponseT]],
     ) -> None:
         """Set the handler of an RPC. The handler receives the sender's name and the request."""
         self._handlers[rpc] = handler

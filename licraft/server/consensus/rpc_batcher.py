@@ -4,30 +4,25 @@ A peer connection allows only a limited number of pending RPCs, and lease renewa
 A burst of client requests must not use them up, so at most one batch per peer is in flight.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Coroutine, Iterable
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from licraft.server.consensus.rpc import Rpc
 from licraft.server.context import ServerContext
-
-_Item = TypeVar("_Item")
-_Result = TypeVar("_Result")
 
 _MAX_BATCH = 500
 _MAX_TIMEOUT_S = 0.5
 
 
-class RpcBatcher(Generic[_Item, _Result]):
+class RpcBatcher[ItemT, ResultT]:
     """Sends items to peers with an RPC that takes a list and returns one result for each item."""
 
-    def __init__(self, context: ServerContext, rpc: Rpc[list[_Item], list[_Result | None]]) -> None:
+    def __init__(self, context: ServerContext, rpc: Rpc[list[ItemT], list[ResultT | None]]) -> None:
         self._context = context
         self._rpc = rpc
-        self._queued: dict[str, deque[tuple[_Item, asyncio.Future[_Result | None]]]] = {}
+        self._queued: dict[str, deque[tuple[ItemT, asyncio.Future[ResultT | None]]]] = {}
 
     @property
     def _timeout_s(self) -> float:
@@ -48,9 +43,9 @@ class RpcBatcher(Generic[_Item, _Result]):
             context.peers.supports(server, self._rpc) and server in context.raft_status().connected
         )
 
-    def submit(self, server: str, item: _Item) -> asyncio.Future[_Result | None]:
+    def submit(self, server: str, item: ItemT) -> asyncio.Future[ResultT | None]:
         """Queue an item. The future's result is None if the server does not respond in time."""
-        result: asyncio.Future[_Result | None] = asyncio.get_running_loop().create_future()
+        result: asyncio.Future[ResultT | None] = asyncio.get_running_loop().create_future()
         if server not in self._queued:
             self._queued[server] = deque()
             self._context.tasks.start_detached(self._send_queued(server))
@@ -74,6 +69,6 @@ class RpcBatcher(Generic[_Item, _Result]):
                 _resolve(future, None)
 
 
-def _resolve(future: asyncio.Future[_Result | None], result: _Result | None) -> None:
+def _resolve[ResultT](future: asyncio.Future[ResultT | None], result: ResultT | None) -> None:
     if not future.done():  # The client may have disconnected.
         future.set_result(result)

@@ -6,8 +6,6 @@ earlier incarnation, it enters recovery: it grants none of the seats that those 
 until they must have expired.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 import secrets

@@ -4,8 +4,6 @@ Changes are committed in batches, one command at a time. Nothing is published in
 only one server, or that has a server of an earlier release.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable, Sequence
 from itertools import islice

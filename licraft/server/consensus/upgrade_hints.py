@@ -1,7 +1,5 @@
 """Explains which servers keep the pool at an older state version, and what to do."""
 
-from __future__ import annotations
-
 from licraft.core.pool.state import PoolState
 
 

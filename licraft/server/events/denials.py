@@ -10,8 +10,6 @@ events. The rest are aggregated per feature and reason, so denied requests canno
 total of seat shortages lists its requesters, from which reports compute the demand.
 """
 
-from __future__ import annotations
-
 import math
 from collections import Counter, deque
 from collections.abc import Callable, Iterator, Mapping
@@ -51,7 +49,7 @@ _EVENT_LIST_BYTES = 4096
 """The size at which a list continues in another event. A site copies lines of up to 16 KiB."""
 _MAX_OPEN = 10_000
 
-_RequestKey = tuple[str, str, str, int, str, int]
+type _RequestKey = tuple[str, str, str, int, str, int]
 """Identifies a request by client ID, user, host, process ID, feature and number of seats."""
 
 

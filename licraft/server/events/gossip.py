@@ -5,8 +5,6 @@ server. At most `EVENTS_PER_BATCH` events are sent every `PAUSE_S`, so the event
 checkouts arrive late but cost little.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import defaultdict
 from itertools import islice

@@ -5,8 +5,6 @@ restart. Waits caused by a policy limit, a policy's time restriction or a batch 
 excluded, because they say nothing about seat availability.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict, defaultdict, deque
 from datetime import datetime
 from statistics import median

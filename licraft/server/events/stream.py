@@ -7,8 +7,6 @@ events. Entries beyond `MAX_BACKLOG` are dropped, and the stream reports how man
 Subscribers have no buffers of their own, only a position (`StreamCursor`) in the stream.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterator
 from copy import copy

@@ -1,7 +1,5 @@
 """The wording of transfers of seats, and the list of the latest ones in the event stream."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass

@@ -7,8 +7,6 @@ sending a large number. A server learns from events which clients have sent requ
 or to itself before a restart.
 """
 
-from __future__ import annotations
-
 import math
 from datetime import datetime
 from typing import NamedTuple
@@ -38,7 +36,7 @@ _FINAL_DENIALS = [
     (EventKind.DENIED, code) for code in (DenialCode.NO_SEATS, DenialCode.LIMIT_REACHED)
 ]
 
-_WaitKey = tuple[str, str, int]
+type _WaitKey = tuple[str, str, int]
 """Identifies a wait by the client's public ID, the feature and the number of seats."""
 
 

@@ -4,8 +4,6 @@ Advice is not an alert, because the pool is working correctly. Each piece of adv
 affected features, so the number of messages stays small however many features there are.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import NamedTuple
 

@@ -7,8 +7,6 @@ notice of that kind keeps its key until it is resolved. New notices also use the
 pool still has old servers.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """The alert about a missed backup, derived from the replicated state."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from licraft.alerts.alerts import make_alert

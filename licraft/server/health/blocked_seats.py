@@ -1,7 +1,5 @@
 """Advice about unused seats that an administrator's settings keep on one server."""
 
-from __future__ import annotations
-
 from licraft.alerts.alerts import make_alert, multi_feature_alert_params
 from licraft.core.counting import idle_seats
 from licraft.core.pool.state import PoolState

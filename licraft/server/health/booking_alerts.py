@@ -1,7 +1,5 @@
 """The alert about bookings whose jobs seem to be gone."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from licraft.alerts.alerts import MAX_LISTED, make_alert

@@ -1,7 +1,5 @@
 """Construction of a server's notification channels from its `notify` settings."""
 
-from __future__ import annotations
-
 from typing import Literal
 
 from licraft.config.settings import (

@@ -1,7 +1,5 @@
 """Health checks that collect the pool's alerts and advice, as seen from this server."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from datetime import date
 

@@ -1,7 +1,5 @@
 """Alerts about a running server that has a slow disk or took itself out of service."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from licraft.alerts.alerts import make_alert

@@ -6,8 +6,6 @@ A queue holds only the latest state of each alert. Its size is therefore bounded
 raised alerts, and a channel that recovers never announces an alert that has since been resolved.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import re

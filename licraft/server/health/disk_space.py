@@ -1,7 +1,5 @@
 """Raises an alert before the disk of the data directory, or that of the backups, is full."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 from collections.abc import Iterator

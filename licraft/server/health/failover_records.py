@@ -4,8 +4,6 @@ Each server keeps the records of the failovers that it saw in `failovers.json`. 
 own failure, so a listing also asks the peers, and uses the most complete version of each record.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Iterable

@@ -5,8 +5,6 @@ quickly that neither happened. Its checkouts are those in `PeerCheckouts` at tha
 is final when the server's seats are reclaimed, or at most about one `ttl` after its return.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import math

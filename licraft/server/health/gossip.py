@@ -3,8 +3,6 @@
 This lets an administrator see the alerts of all servers by querying any one of them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 

@@ -8,8 +8,6 @@ If that server restarts, it therefore either repeats the alert or never reports 
 resolved.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Alerts about the policy's LDAP groups, all derived from the replicated state."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from licraft.alerts.alerts import make_alert

@@ -1,7 +1,5 @@
 """Alerts about licenses, seats and the policy, all derived from the replicated state."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 
 from licraft.alerts.alerts import make_alert, multi_feature_alert_params

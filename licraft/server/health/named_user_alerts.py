@@ -1,7 +1,5 @@
 """Alerts about features whose named-user places are all assigned."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import NamedTuple
 

@@ -9,8 +9,6 @@ Advice, such as a hint about seat shortages, is sent at most once a week for eac
 never reported as resolved.
 """
 
-from __future__ import annotations
-
 import asyncio
 import dataclasses
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -59,7 +57,7 @@ _CHECK_S = 5.0
 _TEST_INTERVAL_S = 10.0
 _CHANNEL_CODES = ("channel_failing", "recipient_refused")
 
-AlertSource = Callable[[], Sequence[Concern]]
+type AlertSource = Callable[[], Sequence[Concern]]
 
 
 class Notifier:

@@ -5,8 +5,6 @@ critical, so the health verdict shows when such causes add up to an outage. A po
 all in use is full, which is not an outage.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 
 from licraft.alerts.alerts import make_alert

@@ -3,8 +3,6 @@
 An ordinary restore records the same two times in `PoolState.restored`.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from licraft.util.portable.durability import sync_closed_file

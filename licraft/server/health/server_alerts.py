@@ -1,7 +1,5 @@
 """Alerts about the state of the pool's servers, such as down, recovering or draining."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator
 

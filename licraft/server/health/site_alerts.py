@@ -1,7 +1,5 @@
 """Alerts about a parent pool's sites, and about a site's connection to its parent."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping
 
 from msgspec.structs import replace
@@ -27,7 +25,7 @@ MAX_SITES_PER_ALERT = 10
 _ENDING_FRACTION = 1 / 3
 """The last part of a lease, in which a second alert is raised: 24 hours by default."""
 
-_Describe = Callable[[PoolState, str, Site], Concern]
+type _Describe = Callable[[PoolState, str, Site], Concern]
 
 
 def site_alerts(state: PoolState) -> Iterator[Concern]:

@@ -1,7 +1,5 @@
 """The pool's view of its license updates, and the alerts about them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from urllib.parse import urlsplit
 

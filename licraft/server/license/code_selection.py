@@ -5,8 +5,6 @@ The state machine makes the final choice, when it commits the checkout's quota c
 the feature's codes have different options, and for one with a license proof if they differ at all.
 """
 
-from __future__ import annotations
-
 import hashlib
 import math
 from collections import Counter

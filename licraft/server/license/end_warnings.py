@@ -1,7 +1,5 @@
 """The warning that a holder gets before a license or a site's lease ends its checkout."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from licraft.schema.checkouts import AskNote, HeartbeatResult

@@ -1,7 +1,5 @@
 """The part of a license preview that names the checkouts which the change would end."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import Awaitable, Callable
@@ -14,7 +12,7 @@ from licraft.server.license.expiry import format_grace_end
 from licraft.server.license.preview import PlannedLicense, find_newly_counted_at_sites
 from licraft.util.plurals import format_count
 
-HolderLister = Callable[[str | None], Awaitable[AuthorizationList | Problem]]
+type HolderLister = Callable[[str | None], Awaitable[AuthorizationList | Problem]]
 """Lists the checkouts of a feature or product, or all checkouts."""
 
 

@@ -6,8 +6,6 @@ heartbeats get the result `lost`. Their seats still count as in use until their 
 a client that misses that response keeps using them. A site uses its parent's grace period.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 from collections.abc import Iterable

@@ -9,8 +9,6 @@ earlier request gives a safe bound too. A server has three sources, from best to
    that clock has gone backward, the age is unknown until the parent answers again.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from dataclasses import dataclass

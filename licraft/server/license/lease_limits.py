@@ -1,7 +1,5 @@
 """How long a site may use each license code without contact, if its vendor limits offline use."""
 
-from __future__ import annotations
-
 from math import inf
 
 from licraft.core.licenses.editions import OFFLINE

@@ -1,7 +1,5 @@
 """The seats that a site has leased, and the rule that nothing it grants outlasts their lease."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Set
 from dataclasses import dataclass

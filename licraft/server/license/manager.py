@@ -6,8 +6,6 @@ vendor, the file with the higher sequence number wins (see `merge`). If the numb
 the contents differ, the installed file stays and the conflict is reported.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -71,10 +69,10 @@ _RETRY_S = 1.0
 _COPY_RETRY_S = 10.0
 _ENTRY_HEADROOM_BYTES = 64 * 1024  # For other commands in the same log entry.
 
-TextOrError = str | TextError
+type TextOrError = str | TextError
 """The text of a file, or the error that prevented reading it."""
 
-Distribution = tuple[tuple[str, int], ...]
+type Distribution = tuple[tuple[str, int], ...]
 """Pairs of a server name and a number of seats."""
 
 

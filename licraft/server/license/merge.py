@@ -6,8 +6,6 @@ every vendor's. In a single-vendor pool the two numbers are equal, and the vendo
 pool's file.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field

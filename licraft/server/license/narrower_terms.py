@@ -5,8 +5,6 @@ change of a term counts as narrower, unless `_COVERS` knows which values are at 
 field is therefore reported without a change to this module.
 """
 
-from __future__ import annotations
-
 import math
 import operator
 from collections import Counter
@@ -39,9 +37,9 @@ _FIELDS = [each.name for each in fields(LicenseCode) if each.name not in _COMPAR
 _MAX_VALUES = 16
 """How many lost values of one term are examined. A feature can have 5,000 different codes."""
 
-_Covers = Callable[[Any, Any], bool]
+type _Covers = Callable[[Any, Any], bool]
 """Returns whether a term's new value (the first argument) allows all that its old value does."""
-_Amounts = list[tuple[dict[str, Any], int]]
+type _Amounts = list[tuple[dict[str, Any], int]]
 """The terms of each code, with the seats or named users that it has."""
 
 

@@ -4,8 +4,6 @@ An offline application has only the codes in its ticket, so a period can pass th
 code only if another continues it. `core.counting.hold_periods` decides whether the seats also fit.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from datetime import date, timedelta

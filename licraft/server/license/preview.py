@@ -1,7 +1,5 @@
 """Preview of what installing a license file would change, shown before it is installed."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace

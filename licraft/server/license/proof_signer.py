@@ -9,8 +9,6 @@ A client trusts only its own vendor's codes. `ProofSigner.provable_seats` says h
 codes grant.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, replace
 from typing import NamedTuple
@@ -292,7 +290,7 @@ class ProofSigner:
         return [code for code in own if code.pool_key == state.pool_key]
 
 
-_Statuses = list[tuple[LicenseCode, CodeStatus]]
+type _Statuses = list[tuple[LicenseCode, CodeStatus]]
 
 
 def _guess_vendor_keys(bound: _Statuses, signers: dict[str, str]) -> list[str]:

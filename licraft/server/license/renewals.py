@@ -1,7 +1,5 @@
 """The renewal that a license proof shows beside a code, so that applications do not warn."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 from datetime import date, timedelta

@@ -1,7 +1,5 @@
 """Finds the features that several vendor keys have licensed, which a pool treats as one."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Reading license files from disk, and atomically replacing the copy in the data directory."""
 
-from __future__ import annotations
-
 import contextlib
 from pathlib import Path
 

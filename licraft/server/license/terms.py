@@ -1,7 +1,5 @@
 """The versions and options of each feature's license codes, and the terms of its checkouts."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from copy import copy
 from dataclasses import dataclass, replace
@@ -41,7 +39,7 @@ DEFAULT_OFFLINE_S = 7 * 86_400.0
 """The duration of an offline checkout if the request gives none."""
 DEFAULT_MAX_OFFLINE_S = 30 * 86_400.0
 
-VersionAndOptions = tuple[str | None, dict[str, str]]
+type VersionAndOptions = tuple[str | None, dict[str, str]]
 
 
 @dataclass(frozen=True, slots=True)

@@ -5,8 +5,6 @@ any that the vendor ever published, or a part of one. `docs/reference/license-up
 rules in words.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace

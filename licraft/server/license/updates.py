@@ -4,8 +4,6 @@ Every server checks on its own schedule. Installing is a compare-and-set, so two
 the same codes add them once. Each server keeps its last results in `updates.json`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import dataclasses
 import logging

@@ -8,8 +8,6 @@ The server renews no more seats than it is allocated. Only when more are asked f
 checkout, because the surplus may be a replacement that the adopted client never received.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from dataclasses import dataclass, field

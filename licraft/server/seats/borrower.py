@@ -8,8 +8,6 @@ The server commits a `Borrow` command. Seats in the free pool, and reclaimed sea
 are down, need no lender. For the rest, the leader asks the other servers (see `lender`).
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from functools import partial

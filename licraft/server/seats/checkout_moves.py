@@ -7,8 +7,6 @@ server adds it to its ledger before it can grant the seats to anyone else. The s
 as in use throughout.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from dataclasses import dataclass, replace

@@ -4,8 +4,6 @@ A checkout belongs to the client whose `client.id` was in the request. That id i
 appears in listings.
 """
 
-from __future__ import annotations
-
 import hmac
 
 from licraft.core.client_identity import ClientIdentity

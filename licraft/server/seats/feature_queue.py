@@ -4,8 +4,6 @@ This module only holds data. `wait_queue` orders the requests, `grants` serves t
 seats for them from other servers, and `lender` gives seats to other servers.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from dataclasses import dataclass, field
 

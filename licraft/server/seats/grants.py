@@ -6,8 +6,6 @@ the `WaitQueue`, and `GrantManager.serve_queue` wakes it when it is next. Reques
 priority and then by arrival, so smaller ones pass a large one only under an `overtake` rule.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Container, Mapping
 from operator import attrgetter
 

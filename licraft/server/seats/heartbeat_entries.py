@@ -1,7 +1,5 @@
 """The record of one token in a heartbeat, which each step of the heartbeat reads and updates."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from licraft.schema.checkouts import HeartbeatResult

@@ -1,7 +1,5 @@
 """Returns this server's idle seats to the free pool (see `core.counting.idle_seats`)."""
 
-from __future__ import annotations
-
 from itertools import islice
 
 from licraft.core.counting import idle_seats

@@ -6,8 +6,6 @@ moving between servers. An `IncarnationEntry` is appended when the server reente
 using the same file. `CLEAN_SHUTDOWN_LINE` is the last line after a clean shutdown.
 """
 
-from __future__ import annotations
-
 import msgspec
 
 from licraft.core.client_identity import ClientIdentity

@@ -3,10 +3,6 @@
 These are wire formats. Fields are encoded by position, so new fields must be added at the end.
 """
 
-from __future__ import annotations
-
-from typing import TypeVar
-
 import msgspec
 
 from licraft.core.client_identity import ClientIdentity
@@ -14,9 +10,6 @@ from licraft.core.prices import Product
 from licraft.server.consensus.rpc import Codec, Rpc, msgpack_codec
 from licraft.util.text_input import normalize_nfc
 from licraft.util.user_host_matching import matches_user
-
-_Request = TypeVar("_Request", bound=msgspec.Struct)
-_Response = TypeVar("_Response")
 
 LIST_LIMIT = 10_000
 """The maximum number of checkouts in a listing."""
@@ -194,9 +187,9 @@ encode = msgspec.msgpack.Encoder().encode
 decode_checkout = msgspec.msgpack.Decoder(ReportedCheckout).decode
 
 
-def _declare_ledger_rpc(
-    request: type[_Request], response: Codec[_Response], since: int = 0
-) -> Rpc[_Request, _Response]:
+def _declare_ledger_rpc[RequestT: msgspec.Struct, ResponseT](
+    request: type[RequestT], response: Codec[ResponseT], since: int = 0
+) -> Rpc[RequestT, ResponseT]:
     """Declare a peer RPC whose requests are recognized by their type tag, not by a prefix."""
     tag = str(request.__struct_config__.tag)
     return Rpc(b"", msgpack_codec(request), response, since, flushes_ledger=True, tag=tag)

@@ -5,15 +5,12 @@ can therefore list the checkouts of a server that has stopped responding. A pool
 queries each server directly, and falls back to the leader's copy for unreachable servers.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from heapq import nlargest
 from itertools import islice
 from operator import attrgetter
-from typing import TypeVar
 
 import msgspec
 
@@ -53,7 +50,6 @@ from licraft.util.hooks import unset_hook
 
 log = logging.getLogger(__name__)
 
-CheckoutT = TypeVar("CheckoutT", LedgerCheckout, ReportedCheckout)
 
 _CHUNK = 500
 _SORT_BATCH_SIZE = 1_000
@@ -431,7 +427,7 @@ def _split_into_reports(
             yield piece
 
 
-async def _select_matches(
+async def _select_matches[CheckoutT: (LedgerCheckout, ReportedCheckout)](
     ledger: Iterator[CheckoutT],
     query: CheckoutQuery,
     only: Callable[[CheckoutT], bool] | None = None,

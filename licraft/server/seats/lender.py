@@ -4,8 +4,6 @@ Seats are first set aside, which means that this server can no longer grant them
 command then releases them. No seat is therefore ever available on two servers.
 """
 
-from __future__ import annotations
-
 import asyncio
 from itertools import islice
 from math import inf

@@ -7,8 +7,6 @@ checkouts: once at the start, and again after some of its events were lost.
 No grant depends on this copy. It misses the events that a server had not sent when it failed.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections import OrderedDict

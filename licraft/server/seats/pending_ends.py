@@ -7,8 +7,6 @@ Safety rests on the ledger alone. The records here only repeat the response and 
 they are not saved or moved. After a restart or a failover, the next heartbeat is judged again.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 from licraft.core.seats.ledger import LedgerCheckout

@@ -1,7 +1,5 @@
 """What this server knows of a feature's use at every server."""
 
-from __future__ import annotations
-
 from licraft.core.counting.seat_counting import list_reported_use
 from licraft.core.seats.allocation_table import FeatureSeats
 from licraft.server.seats.grants import GrantManager

@@ -8,8 +8,6 @@ convert that to a log index, each server records the current index once a second
 it missed, it uses the coarser records in the replicated state.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 
 from licraft.core.pool.state import PoolState

@@ -1,7 +1,5 @@
 """Listing and counting of waiting requests, shared by all views so that they agree."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 from licraft.core.pool.state import PoolState

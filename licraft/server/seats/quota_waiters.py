@@ -10,8 +10,6 @@ requests are ahead of any other. When there is ample quota, all servers can ther
 parallel.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass

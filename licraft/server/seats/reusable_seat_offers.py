@@ -6,8 +6,6 @@ find the seat whichever server it arrives at. An offer is only a hint; the serve
 the final say.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Sequence
 from typing import NamedTuple

@@ -8,8 +8,6 @@ The holder's own checkin is not fenced, because that would slow it down, and the
 confirms. A checkin by another process is. If an unfenced token is used, see `adoption_reversal`.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterable
 from functools import partial

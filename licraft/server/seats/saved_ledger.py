@@ -1,7 +1,5 @@
 """Rebuilds a checkout ledger from the lines of its file (see `ledger_entries`)."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from math import inf
 

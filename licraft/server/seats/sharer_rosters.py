@@ -9,8 +9,6 @@ server rebuilds it from heartbeats. It is *complete* again after one TTL, becaus
 then sent a heartbeat or stopped using the seat.
 """
 
-from __future__ import annotations
-
 import re
 import zlib
 from collections import OrderedDict

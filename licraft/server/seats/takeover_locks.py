@@ -1,7 +1,5 @@
 """Keeps lingering seats for a request while it commits something that cannot be undone."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Sequence
 

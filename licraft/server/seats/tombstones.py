@@ -16,8 +16,6 @@ then trusts only explicit tombstones. The defaults apply again to checkouts that
 the affected server next enters service.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Iterable
 from contextlib import suppress

@@ -4,8 +4,6 @@ The seats are first set aside, so that this server cannot grant them. The comman
 then committed.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Sequence
 from functools import partial

@@ -12,8 +12,6 @@ A checkout can move here while this process is dead. Ceilings are therefore stor
 `ServerState.received`, so that each such move raises them.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Iterable, Mapping

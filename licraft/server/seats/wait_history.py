@@ -18,8 +18,6 @@ A load balancer may send each long poll to another server. The history is theref
 the request's quotas, as one more name, and the next server continues it.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import math

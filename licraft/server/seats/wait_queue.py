@@ -15,8 +15,6 @@ next request only if the head has moved. Per-user limits can create one list per
 are re-evaluated when their quota counter changes, and otherwise a few per tick.
 """
 
-from __future__ import annotations
-
 import asyncio
 from bisect import bisect_left, insort
 from collections import Counter, deque

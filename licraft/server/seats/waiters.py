@@ -1,7 +1,5 @@
 """Data types for a waiting request and what it is waiting for. `wait_queue` keeps them in order."""
 
-from __future__ import annotations
-
 import asyncio
 from bisect import bisect_left, insort
 from collections.abc import Callable, Hashable

@@ -1,7 +1,5 @@
 """What license codes mean for a pool's sites, as previews and `licraft site add` announce it."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
@@ -24,7 +22,7 @@ from licraft.util.value_parsing import format_duration
 
 _MAX_LINES = 20
 
-LimitsBySite = Mapping[str, Mapping[str, SiteLimits]]
+type LimitsBySite = Mapping[str, Mapping[str, SiteLimits]]
 
 
 @dataclass(frozen=True, slots=True)

@@ -4,8 +4,6 @@ These are the `body` of a `SiteMessage` and of a `SiteReply`. They are a release
 a site and its parent are upgraded at different times. Seats are listed by `SeatClass.id`.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Iterator
 from datetime import date

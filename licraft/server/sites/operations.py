@@ -1,7 +1,5 @@
 """Everything that a parent can ask a site to do. Like `messages`, this is a released format."""
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 from licraft.schema.release_requests import AskRequest

@@ -1,7 +1,5 @@
 """The state of each site's connection and lease, for status, alerts and metrics at both ends."""
 
-from __future__ import annotations
-
 from enum import StrEnum
 
 from licraft.core.command_outcomes import DenialCode

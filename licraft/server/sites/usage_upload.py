@@ -6,8 +6,6 @@ request for a lease. A site without new events sends only a small message every 
 tells the parent that its copy is still complete.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import math

@@ -6,8 +6,6 @@ derived with a random key that changes daily and is never written to disk. The n
 limit gets such a pseudonym too, once a request under it has lacked seats.
 """
 
-from __future__ import annotations
-
 import os
 
 from msgspec.structs import replace

@@ -5,8 +5,6 @@ server fetches the history once, from the peer with the oldest log. It is writte
 directory, which is renamed when it is complete.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import shutil
@@ -49,7 +47,7 @@ class _ChunkRequest(msgspec.Struct, array_like=True):
     number: int = 0
 
 
-AppendLines = Callable[[list[bytes]], None]
+type AppendLines = Callable[[list[bytes]], None]
 
 USAGE_RPC = Rpc(b"usage:", msgpack_codec(_ChunkRequest), RAW, since=3)
 """Requests a part of a peer's usage log."""

@@ -3,8 +3,6 @@
 The report needs them because the usage log does not yet record their end.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from datetime import datetime
 

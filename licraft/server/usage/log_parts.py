@@ -1,7 +1,5 @@
 """Reading of a usage log directory for a report, with missing summaries built on the way."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path

@@ -8,8 +8,6 @@ has. It recognizes them by their IDs, which number the events of each server pro
 These structures are a released format, because a site and its parent are upgraded separately.
 """
 
-from __future__ import annotations
-
 import re
 import zlib
 from collections.abc import Iterable, Iterator, Mapping

@@ -15,8 +15,6 @@ To preserve peak usage, a checkout is logged unmerged if it was held at one of t
 Only the events' own timestamps are used, so all servers write the same lines to their logs.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator

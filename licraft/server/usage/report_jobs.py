@@ -3,8 +3,6 @@
 They are not in `report_worker` because that module imports NumPy, which the server does not need.
 """
 
-from __future__ import annotations
-
 from datetime import date
 
 import msgspec

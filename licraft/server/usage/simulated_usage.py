@@ -4,8 +4,6 @@ It has the format of the usage log, but is not one of the log's files. Usage sta
 the event stream and peers therefore never see it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path

@@ -7,8 +7,6 @@ Nothing is synced to disk, which would delay the Raft journal. `status.json` rec
 newest file instead. If that is wrong after a crash, the progress is recomputed from the events.
 """
 
-from __future__ import annotations
-
 import errno
 import hashlib
 import os

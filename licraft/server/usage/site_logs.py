@@ -4,8 +4,6 @@ A site uploads to any one server. Every few seconds, the others ask which copies
 their own, and fetch the missing events. A new server gets the sites' history in the same way.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Iterator

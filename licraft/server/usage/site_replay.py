@@ -1,7 +1,5 @@
 """Passes the sites' usage logs to a report, on the server or in `licraft report`."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from typing import Protocol

@@ -1,7 +1,5 @@
 """Reads a usage log directory for a usage statement. This runs in the report process."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from datetime import UTC, datetime, timedelta
 from pathlib import Path

@@ -7,8 +7,6 @@ contains the file's size and checksum, and is ignored unless both match.
 The server imports this module, so it must not import NumPy. `log_parts` computes summaries.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

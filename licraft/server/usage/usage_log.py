@@ -6,8 +6,6 @@ A thread writes events shortly after they happen. Grants never wait for the log:
 or slow, events are dropped, and the log records how many are missing.
 """
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import logging

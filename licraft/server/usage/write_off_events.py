@@ -5,8 +5,6 @@ disk or a peer. The replicated state keeps the write-off until the offline seats
 so the leader can compare it with its own events. Reports ignore a duplicate.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from licraft.core.log.events import AppliedEntry, PoolHeldChanged

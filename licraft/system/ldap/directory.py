@@ -1,7 +1,5 @@
 """The connection settings of an LDAP directory, and the worker process that reads from it."""
 
-from __future__ import annotations
-
 import asyncio
 import hmac
 import ssl

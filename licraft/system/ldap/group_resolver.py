@@ -1,7 +1,5 @@
 """Expansion of LDAP groups to user names, through nested groups of any of the common schemas."""
 
-from __future__ import annotations
-
 import hashlib
 import re
 from collections.abc import Iterator, Sequence

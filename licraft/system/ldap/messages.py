@@ -1,7 +1,5 @@
 """The query for LDAP groups and its result, which are sent to the worker process and to peers."""
 
-from __future__ import annotations
-
 from typing import Protocol
 
 from msgspec import Struct

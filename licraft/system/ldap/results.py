@@ -1,7 +1,5 @@
 """The meaning of an LDAP server's result codes, and what an administrator can do about them."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass
 

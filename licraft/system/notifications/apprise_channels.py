@@ -1,7 +1,5 @@
 """The Slack, Teams, Mattermost and PagerDuty channels, which send through `apprise_worker`."""
 
-from __future__ import annotations
-
 import json
 import re
 import sys

@@ -5,8 +5,6 @@ success or failure. In this process it cannot write to the server's log, and a t
 capture the HTTP response.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 import sys

@@ -1,7 +1,5 @@
 """Display names for notification channels and their destinations, with secrets omitted."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable
 

@@ -1,7 +1,5 @@
 """The notification channel that runs a program supplied by the administrator."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """The notification channel that sends email over SMTP."""
 
-from __future__ import annotations
-
 import smtplib
 from base64 import b64encode
 from collections.abc import Mapping
@@ -25,7 +23,7 @@ _MAX_REPLY = 150
 _AUTHENTICATED = 235
 _CONTINUE = 334
 
-_RecipientErrors = Mapping[str, tuple[int, bytes]]
+type _RecipientErrors = Mapping[str, tuple[int, bytes]]
 
 
 class _LongTimeoutSmtp(smtplib.SMTP):

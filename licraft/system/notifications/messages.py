@@ -1,7 +1,5 @@
 """The notification data model, the channel interface, and the sanitizing of notification text."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field

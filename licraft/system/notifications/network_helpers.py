@@ -1,7 +1,5 @@
 """Helpers shared by the network channels: secrets, trusted CAs and HTTP error handling."""
 
-from __future__ import annotations
-
 import re
 import ssl
 import time

@@ -3,8 +3,6 @@
 Requests are signed as specified by Standard Webhooks (standardwebhooks.com).
 """
 
-from __future__ import annotations
-
 import hmac
 import json
 import re

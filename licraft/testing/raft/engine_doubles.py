@@ -1,7 +1,5 @@
 """Test doubles for the Raft simulation: the journal, snapshot writes and the transport."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from concurrent.futures import Future
 from functools import partial

@@ -4,8 +4,6 @@ It runs the same loop iterations as `PySyncObjEngine`, but without asyncio, thre
 safety checker sees all changes from an iteration before any message from that iteration is sent.
 """
 
-from __future__ import annotations
-
 import os
 import random
 from collections.abc import Callable, Iterable

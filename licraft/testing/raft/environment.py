@@ -1,7 +1,5 @@
 """The environment of the simulated engines: settings, clock, hosts and shared services."""
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 from collections.abc import Callable

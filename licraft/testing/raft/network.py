@@ -5,22 +5,20 @@ as long as the connection survives. The two ends detect a closed connection at d
 never. All randomness comes from one seeded source, in a deterministic order.
 """
 
-from __future__ import annotations
-
 import hashlib
 import math
 import random
 import struct
 from collections.abc import Callable
 from functools import partial
-from typing import Any, Protocol, TypeAlias
+from typing import Any, Protocol
 
 from licraft.replication.peer_messages import Message
 from licraft.replication.peer_transport import CONNECT_S, RETRY_S
 from licraft.replication.pysyncobj_guards import GuardedSyncObj
 from licraft.testing.raft.virtual_scheduler import VirtualScheduler
 
-Frame: TypeAlias = tuple[bytes, Message]
+type Frame = tuple[bytes, Message]
 """An encoded message, paired with the decoded message for the safety checker."""
 
 PING: Frame = (b"", {"type": "ping"})

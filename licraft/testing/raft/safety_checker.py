@@ -6,8 +6,6 @@ matching, leader completeness and state machine safety), that quorums overlap du
 changes, and the contract of `propose`.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, NamedTuple

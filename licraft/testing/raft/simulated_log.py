@@ -3,8 +3,6 @@
 Simulated engines commit the entries, using connections and disks that can fail.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections import Counter

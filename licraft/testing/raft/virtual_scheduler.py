@@ -1,7 +1,5 @@
 """Event scheduling in virtual time for the Raft simulation."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

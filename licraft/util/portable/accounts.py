@@ -1,7 +1,5 @@
 """User accounts and administrator rights. Only Unix lets a process act as another user."""
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Iterator

@@ -5,8 +5,6 @@ as the demo runs. On Linux, its name is in the abstract namespace; on macOS, it 
 `licraft exec` imports this module.
 """
 
-from __future__ import annotations
-
 import _socket
 import os
 import sys

@@ -3,8 +3,6 @@
 Every `licraft exec` imports this module, so keep the imports minimal.
 """
 
-from __future__ import annotations
-
 import ctypes
 import os
 import sys
@@ -23,7 +21,7 @@ _PS_TIMEOUT_S = 5.0
 _PS_COLUMNS = ("pid", "ppid", "pgid", "state", "lstart", "ucomm")
 _LAUNCHD_PID = 1
 
-ProcessId = tuple[int, int | str]
+type ProcessId = tuple[int, int | str]
 """A PID together with the process's start time, because PIDs can be reused."""
 
 

@@ -3,8 +3,6 @@
 Every `licraft exec` imports this module, so keep the imports minimal.
 """
 
-from __future__ import annotations
-
 import ctypes
 import math
 import os

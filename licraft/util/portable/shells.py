@@ -1,7 +1,5 @@
 """What the user's shell does with arguments and output: sh, or cmd and PowerShell on Windows."""
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

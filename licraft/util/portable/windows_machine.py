@@ -1,7 +1,5 @@
 """What an installation needs from Windows. The functions raise OSError, and run only there."""
 
-from __future__ import annotations
-
 import ctypes
 import sys
 import winreg

@@ -1,7 +1,5 @@
 """Windows' service control manager. The functions raise OSError, and run only on Windows."""
 
-from __future__ import annotations
-
 import ctypes
 import os
 import sys

@@ -61,7 +61,7 @@ class Client:
             self.tls.do_handshake()
         return self.outgoing.read()
 
-    async def connect(self, port: int) -> "Client":
+    async def connect(self, port: int) -> Client:
         """Complete the handshake. With TLS 1.3, its last message is not sent yet."""
         self.wire = await RawConnection.to(port)
         while True:

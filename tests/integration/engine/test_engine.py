@@ -1,7 +1,5 @@
 """Raft engines on loopback in one process, with real sockets, real files and PySyncObj."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import os

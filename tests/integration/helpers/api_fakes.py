@@ -1,7 +1,5 @@
 """A fake license server whose response depends on the feature name, and a raw HTTP client."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Coroutine, Mapping
 from contextlib import asynccontextmanager

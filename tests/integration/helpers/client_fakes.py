@@ -1,7 +1,5 @@
 """Scripted license servers on loopback, for tests of the client module and the commands."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import socket

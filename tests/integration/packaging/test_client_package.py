@@ -2,8 +2,6 @@
 package.
 """
 
-from __future__ import annotations
-
 import ast
 import json
 import os

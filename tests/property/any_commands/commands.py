@@ -2,15 +2,13 @@
 wrong.
 """
 
-from __future__ import annotations
-
 import string
 from collections.abc import Callable, Iterable
 from dataclasses import fields, is_dataclass, replace
 from datetime import date, timedelta
 from enum import StrEnum
 from random import Random
-from typing import Any, TypeVar
+from typing import Any
 
 from licraft.core.client_identity import ClientIdentity
 from licraft.core.leveling import make_member
@@ -52,7 +50,6 @@ from licraft.core.seats.pool_held_seats import (
 
 from . import site_scenes
 
-T = TypeVar("T")
 SERVERS = ("gamma", "alpha", "beta")
 FEATURES = ("cad", "old", "sim")
 USERS = ("ann", "bob", "cy")
@@ -105,11 +102,11 @@ class Scene:
         self.often = random.random() < 0.7
         self.seldom = random.random() < 0.1
 
-    def pick(self, values: Iterable[T], *otherwise: T) -> T:
+    def pick[T](self, values: Iterable[T], *otherwise: T) -> T:
         """Choose one of the values, or a fallback if there are none."""
         return self.random.choice([*values] or otherwise)
 
-    def one_of(self, *values: T) -> T:
+    def one_of[T](self, *values: T) -> T:
         return self.random.choice(values)
 
     @property

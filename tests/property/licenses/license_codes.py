@@ -1,7 +1,5 @@
 """The license codes of two vendors that `license_machine` puts into files."""
 
-from __future__ import annotations
-
 from datetime import timedelta
 from functools import partial
 

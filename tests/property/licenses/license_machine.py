@@ -6,8 +6,6 @@ each vendor, the file with the highest sequence number must win on every server,
 grant what the codes say.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import re

@@ -1,7 +1,5 @@
 """Mutants that the state machine of `license_machine` must kill."""
 
-from __future__ import annotations
-
 import pytest
 from license_machine import LicenseMachine
 from support.runner.mutants import Mutant, assert_killed_by_machine

@@ -4,8 +4,6 @@ A `Life` uses a real journal and a real snapshot store as PySyncObj and the engi
 states that a restart may find: the last acknowledged state, and the state of the sync in progress.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Iterable
 from concurrent.futures import Future

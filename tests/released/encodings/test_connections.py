@@ -3,8 +3,6 @@
 A frame consists of a length, a kind and a body. The released server is simulated byte by byte.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import random

@@ -1,7 +1,5 @@
 """Released and current servers can read each other's log entries, states and messages."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

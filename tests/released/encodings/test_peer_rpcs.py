@@ -3,8 +3,6 @@
 The released server is simulated with plain MessagePack.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 from typing import Any

@@ -1,7 +1,5 @@
 """Scripts that use the released commands still work and get the same exit statuses."""
 
-from __future__ import annotations
-
 import copy
 from typing import Any
 

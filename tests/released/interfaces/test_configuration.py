@@ -1,7 +1,5 @@
 """A released configuration starts today's license server, with the same meaning."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

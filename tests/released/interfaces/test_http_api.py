@@ -1,7 +1,5 @@
 """HTTP clients that work with a released license server also work with the current one."""
 
-from __future__ import annotations
-
 import copy
 from collections.abc import Callable
 from typing import Any

@@ -1,7 +1,5 @@
 """The released Python modules are still compatible with the applications that import them."""
 
-from __future__ import annotations
-
 import copy
 
 import pytest

@@ -3,8 +3,6 @@
 Only the client's HTTP transport is replaced.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Sequence
 from functools import partial

@@ -4,8 +4,6 @@ The state is a digest of all commands, plus the list of members. To show that a 
 a run can disable it here or in the network.
 """
 
-from __future__ import annotations
-
 import asyncio
 import heapq
 from collections.abc import Callable, Iterable

@@ -4,8 +4,6 @@ These are the rules of `core.rules.membership` without seats and leases. A serve
 voter, leaves and is dropped, each by a separate command. The first command forms the pool.
 """
 
-from __future__ import annotations
-
 import json
 from dataclasses import dataclass, replace
 from typing import Final

@@ -398,7 +398,7 @@ def try_plan(chosen: Plan) -> Outcome:
         return Outcome(chosen, None, "\n".join((str(fault), *fault.__notes__)))
 
 
-def outcomes(plans: Iterable[Plan], jobs: int) -> Generator[Outcome, None, None]:
+def outcomes(plans: Iterable[Plan], jobs: int) -> Generator[Outcome]:
     """Run plans in `jobs` processes; the outcomes come in the order of the plans."""
     if jobs == 1:
         yield from map(try_plan, plans)

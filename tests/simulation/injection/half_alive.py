@@ -4,8 +4,6 @@ They strike a minority of the servers, often the leader, and last longer than `t
 liveness checker can hold the rest of the pool to its promise.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Coroutine
 from functools import partial

@@ -3,8 +3,6 @@
 Like those in `faults`, each starts, lasts a while and is healed.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Coroutine
 from typing import TYPE_CHECKING, Any

@@ -4,8 +4,6 @@ Every replacement after the first reuses the name of the server that left before
 that has started is always continued, because it must eventually succeed.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections import Counter

@@ -3,8 +3,6 @@
 It carries the requests of simulated clients as objects, and those of the real client as bytes.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import Awaitable, Callable, Mapping

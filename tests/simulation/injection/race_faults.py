@@ -4,8 +4,6 @@ By chance, each would occur once in thousands of seeds. They need the scripted l
 one type of command at a time.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Coroutine
 from functools import partial

@@ -4,8 +4,6 @@ All servers share one process, which supports the next release. At startup, each
 version that its own release would support.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Coroutine, Iterator
 from contextlib import contextmanager

@@ -14,7 +14,6 @@ import asyncio
 from bisect import bisect_right
 from collections import Counter
 from math import inf
-from typing import Generic, TypeVar
 
 from consistency import sold, wire
 
@@ -49,14 +48,12 @@ from simulation.sites.terms import (
 from simulation.sites.wan import FloodDetector
 from simulation.trace import Trace, format_command
 
-T = TypeVar("T")
-
 _TRACED_CHARS = 300
 _MOST_ENTRIES = 400
 """A pool that commits this many entries in ten seconds for a few requests is stuck in a loop."""
 
 
-class History(Generic[T]):
+class History[T]:
     """The values that something has had over true time."""
 
     def __init__(self, first: T):
@@ -76,7 +73,7 @@ class History(Generic[T]):
 class ClientHolders(Holders):
     """Passes one client's seats on to the checker."""
 
-    def __init__(self, checker: "CompanyChecker", office: Office, need: Need | None):
+    def __init__(self, checker: CompanyChecker, office: Office, need: Need | None):
         super().__init__()
         self.checker, self.office, self.need = checker, office, need
         self.asked_s = 0.0

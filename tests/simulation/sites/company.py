@@ -5,7 +5,7 @@ import random
 from collections import Counter
 from collections.abc import Awaitable, Callable, Coroutine
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 from consistency import wire
 
@@ -26,8 +26,6 @@ from simulation.sites.plan import Plan
 from simulation.sites.users import BookingJob, Laptop, Program, Script, UnrulyClient, Waiter
 from simulation.sites.wan import Wan
 from simulation.trace import Trace
-
-T = TypeVar("T")
 
 _NAMES = ("parent", "lyon", "oslo", "rome")
 

@@ -64,7 +64,7 @@ class Disturbances:
 class OfficePool(InProcessPool):
     """A pool that may start late in a run, and tells its office about each server process."""
 
-    office: "Office"
+    office: Office
 
     def start(self, name: str, *, reboot: bool = False, replayed: int = 0):
         if name not in self.office.started:

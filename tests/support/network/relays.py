@@ -5,16 +5,12 @@ connection is made only when both directions are up. The relays run on an event 
 thread.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import functools
 import threading
 from collections.abc import Callable, Coroutine
-from typing import Any, TypeVar
-
-T = TypeVar("T")
+from typing import Any
 
 CHUNK_BYTES = 64 * 1024
 MAX_RECORDED_BYTES = 4 * 1024 * 1024
@@ -86,7 +82,7 @@ class Network:
 
     # The coroutines below run on the relays' event loop.
 
-    def _call(self, work: Coroutine[Any, Any, T]) -> T:
+    def _call[T](self, work: Coroutine[Any, Any, T]) -> T:
         return asyncio.run_coroutine_threadsafe(work, self._loop).result(CALL_S)
 
     async def _listen(self, target: str, port: int, dialer_of: DialerOf) -> int:

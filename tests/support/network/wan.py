@@ -8,8 +8,6 @@ The calling thread moves to a private namespace, which has an undelayed LAN to e
 namespace has a route to the machine's own network, and all disappear when the `Wan` is closed.
 """
 
-from __future__ import annotations
-
 import ctypes
 import fcntl
 import heapq

@@ -1,7 +1,5 @@
 """Runs `licraft demo --simulate` on free ports."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

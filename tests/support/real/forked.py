@@ -3,8 +3,6 @@
 A forked process runs the same code as the command line, for `licraft run` and all other commands.
 """
 
-from __future__ import annotations
-
 import atexit
 import contextlib
 import ctypes

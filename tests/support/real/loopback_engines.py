@@ -1,7 +1,5 @@
 """A pool of Raft engines on loopback in one process, with real sockets and files."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 from dataclasses import replace

@@ -13,6 +13,7 @@ import logging
 import pkgutil
 import re
 import threading
+from annotationlib import Format, get_annotations
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, field
@@ -203,7 +204,10 @@ def _mismatch(original: object, replacement: object, *, is_method: bool) -> str:
         return f"cannot stand in for a {type(original).__name__}"
     if inspect.iscoroutinefunction(original) != inspect.iscoroutinefunction(replacement):
         return "must be async if and only if the original is"
-    expected, actual = inspect.signature(original), inspect.signature(replacement)
+    # Annotations may name what is imported only for type checkers.
+    expected, actual = (
+        inspect.signature(each, annotation_format=Format.STRING) for each in (original, replacement)
+    )
     problem = f"takes {actual}, but the original takes {expected}"
     kinds = [{each.kind for each in it.parameters.values()} for it in (expected, actual)]
     if (kinds[0] - kinds[1]).intersection(_VARIADIC):
@@ -228,7 +232,7 @@ def _calls(signature: inspect.Signature, *, is_method: bool) -> Iterator[tuple[l
 
 
 @contextmanager
-def _applied(mutant: Mutant, monitor: "_Monitor") -> Iterator[None]:
+def _applied(mutant: Mutant, monitor: _Monitor) -> Iterator[None]:
     with ExitStack() as patches:
         for (where, name), replacement in mutant.replaced.items():
             owner, original = _resolve(where, name)
@@ -276,7 +280,7 @@ class _Monitor(logging.Handler):
 
     def wrap(self, replacement: Callable, original: Callable) -> Callable:
         """Return `replacement`, with its calls and its exceptions recorded."""
-        returns = str(getattr(original, "__annotations__", {}).get("return"))
+        returns = get_annotations(original, format=Format.STRING).get("return", "None")
         needs_result = not re.search(r"\b(None|Optional|Any|object|T)\b", returns)
 
         def checked(result):

@@ -51,7 +51,7 @@ class Case:
     def __str__(self) -> str:
         return self.name
 
-    def renamed(self, prefix: str) -> "Case":
+    def renamed(self, prefix: str) -> Case:
         """Return a copy whose features have a prefix, so that several cases can share a pool."""
         codes = (
             replace(c, feature=prefix + c.feature, paid_with=c.paid_with and prefix + c.paid_with)

@@ -1,7 +1,5 @@
 """A real pool with products of every kind in use, for tests of what administrators see."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path

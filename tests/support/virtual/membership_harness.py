@@ -5,8 +5,6 @@ Members have one-letter names. The commands `join d`, `count d` (promote to vote
 `drop d` change the membership. Any other command is only recorded.
 """
 
-from __future__ import annotations
-
 import json
 import random
 from collections.abc import Callable, Iterable

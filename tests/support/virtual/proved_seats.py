@@ -58,7 +58,7 @@ class Site:
             clock.set_wall(clock.wall() + days * DAY_S)
         await self.pool.advance(12.0)
 
-    async def start(self, at="", proof=3, **asked) -> "Application":
+    async def start(self, at="", proof=3, **asked) -> Application:
         """Start an application. `proof` is the version of proofs that it asks for, if any."""
         number = next(self.numbers)
         application = Application(
@@ -67,7 +67,7 @@ class Site:
         await application.check_out(**asked)
         return application
 
-    async def start_all(self, most=12, **asked) -> list["Application"]:
+    async def start_all(self, most=12, **asked) -> list[Application]:
         """Start applications until one is refused, and return the others."""
         started = []
         while len(started) < most and (application := await self.start(**asked)).is_licensed:

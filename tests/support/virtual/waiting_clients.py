@@ -25,7 +25,7 @@ class WaitingClient:
     began_s: float
     there_s: float
     """When the client started to wait at its current server."""
-    task: "asyncio.Task[None] | None" = None
+    task: asyncio.Task[None] | None = None
     seat: Authorization | None = None
 
 

@@ -3,8 +3,6 @@
 Every `licraft exec` imports this module, so its own imports are kept to a minimum.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import sys

@@ -6,8 +6,6 @@ importing it takes longer than everything else that a short `licraft exec` does 
 fall back to the full client unless they promptly get a normal response.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re
@@ -27,12 +25,11 @@ TYPE_CHECKING = False  # Avoids importing `typing`, which is slow to load.
 if TYPE_CHECKING:
     import ssl
     from collections.abc import Callable
-    from typing import Any, Self, TypeVar
+    from typing import Any, Self
 
     from licraft.cli.common.connection.connection_settings import PoolOptions
     from licraft.client import AsyncClient, Client
 
-    T = TypeVar("T")
 
 CONNECT_TIMEOUT_S = 0.3
 RESPONSE_TIMEOUT_S = 0.7
@@ -260,7 +257,7 @@ class FastSession:
         return reply
 
 
-def fetch_json(session: FastSession, path: str, kind: type[T]) -> T | None:
+def fetch_json[T](session: FastSession, path: str, kind: type[T]) -> T | None:
     """GET `path` from the pool's first server, and decode the body as `kind`.
 
     Return None on any failure.

@@ -1,7 +1,5 @@
 """The connections that are installed on this machine, for applications and for administrators."""
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Blocking HTTP requests to one URL, for commands that stream a response or must not fail over."""
 
-from __future__ import annotations
-
 import ssl
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing, contextmanager

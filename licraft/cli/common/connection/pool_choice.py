@@ -1,7 +1,5 @@
 """Which of the installed connections a command uses."""
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Callable, Sequence

@@ -1,7 +1,5 @@
 """Finds the servers that are waiting for their data. The pool knows only that they are down."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from functools import partial
 

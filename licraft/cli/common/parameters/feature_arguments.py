@@ -1,10 +1,7 @@
 """Parsing of FEATURE[=N] command-line arguments, such as `cad=2 sim`."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Sequence
-from typing import TypeVar
 
 import click
 from click.core import ParameterSource
@@ -12,8 +9,6 @@ from click.core import ParameterSource
 from licraft.cli.common.parameters.options import PoolOptions
 from licraft.cli.common.parameters.param_types import CountParam, collect_name_value_options
 from licraft.errors import ClientError, UnknownFeature
-
-T = TypeVar("T")
 
 
 def parse_feature_counts(
@@ -51,7 +46,7 @@ def validate_alternatives(features: Sequence[str], alternatives: Sequence[str]) 
             )
 
 
-def call_with_feature_counts(
+def call_with_feature_counts[T](
     pool_options: PoolOptions,
     words: Sequence[str],
     count: int,

@@ -1,18 +1,16 @@
 """The feature that a command is about, which is given as an argument or with `--feature`."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any
 
 import click
-
-_Command = TypeVar("_Command", bound=Callable[..., Any])
 
 _GIVEN_AS_OPTION = "licraft.feature"
 
 
-def feature_parameter(help: str = "", *, required: bool = False) -> Callable[[_Command], _Command]:
+def feature_parameter[CommandT: Callable[..., Any]](
+    help: str = "", *, required: bool = False
+) -> Callable[[CommandT], CommandT]:
     """Add the argument FEATURE and the option `--feature`. Either sets the parameter `feature`."""
 
     def remember(context: click.Context, _: click.Parameter, value: str | None) -> None:

@@ -1,7 +1,5 @@
 """Reading of files named on the command line, where `-` means standard input."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path

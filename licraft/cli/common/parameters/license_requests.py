@@ -1,7 +1,5 @@
 """Options that take a pool key, or the license request that contains it."""
 
-from __future__ import annotations
-
 import re
 from os.path import exists
 

@@ -1,13 +1,11 @@
 """Shared click options for connecting to a pool and for requesting seats."""
 
-from __future__ import annotations
-
 import functools
 import os
 import re
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any, Concatenate, ParamSpec, TypeVar
+from typing import Any, Concatenate
 
 import click
 
@@ -16,9 +14,6 @@ from licraft.cli.common.connection.connection_settings import PoolOptions as Poo
 from licraft.cli.common.connection.connection_settings import read_token as read_token
 from licraft.cli.common.connection.connection_settings import resolve_server_urls, resolve_token
 from licraft.cli.common.parameters.param_types import CountParam, DurationParam
-
-P = ParamSpec("P")
-R = TypeVar("R")
 
 as_json_option = click.option("--json", "as_json", is_flag=True, help="Print JSON, for scripts.")
 display_option = click.option(
@@ -78,7 +73,9 @@ _dir_option = click.option(
 )
 
 
-def with_pool_options(command: Callable[Concatenate[PoolOptions, P], R]) -> Callable[..., R]:
+def with_pool_options[**P, R](
+    command: Callable[Concatenate[PoolOptions, P], R],
+) -> Callable[..., R]:
     """Add the pool connection options to a click command.
 
     The command receives them as a `PoolOptions` in its first argument.
@@ -86,7 +83,9 @@ def with_pool_options(command: Callable[Concatenate[PoolOptions, P], R]) -> Call
     return _dir_option(with_connection_options(command))
 
 
-def with_connection_options(command: Callable[Concatenate[PoolOptions, P], R]) -> Callable[..., R]:
+def with_connection_options[**P, R](
+    command: Callable[Concatenate[PoolOptions, P], R],
+) -> Callable[..., R]:
     """Like `with_pool_options`, for a command that defines --dir itself."""
 
     @functools.wraps(command)

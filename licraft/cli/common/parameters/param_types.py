@@ -5,17 +5,13 @@ They parse values as configuration files do, and their errors state the valid ra
 without an upper limit is not worth showing there.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 
 from licraft.util import value_parsing
-
-T = TypeVar("T")
 
 _LARGEST_LIMIT_SHOWN = 10**9
 """A higher limit is only that of a number format, and no user will reach it."""
@@ -99,7 +95,7 @@ class DateParam(click.types.StringParamType):
             self.fail(f"{value!r}: expected {error}", param, ctx)
 
 
-def collect_name_value_options(pairs: Iterable[tuple[str, T]]) -> dict[str, T]:
+def collect_name_value_options[T](pairs: Iterable[tuple[str, T]]) -> dict[str, T]:
     """Collect NAME=VALUE options into a dict.
 
     A repeated name is a usage error, since a value would be lost.

@@ -1,7 +1,5 @@
 """The check for an option that is repeated with different values, of which click keeps the last."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from copy import copy
 

@@ -1,7 +1,5 @@
 """Parsing of date and time options, as people type them and as commands print them."""
 
-from __future__ import annotations
-
 import re
 import sys
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """The `--watch` option, which repeats a read-only command until Ctrl-C."""
 
-from __future__ import annotations
-
 import functools
 import io
 import shutil

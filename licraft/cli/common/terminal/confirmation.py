@@ -1,7 +1,5 @@
 """Confirmation prompts for actions that cannot be undone or could lock clients out."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """Conversion of a command's exceptions to error messages, advice and exit statuses."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

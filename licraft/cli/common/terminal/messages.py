@@ -3,8 +3,6 @@
 The `licraft exec` supervisor imports this module, so every import here slows down every `exec`.
 """
 
-from __future__ import annotations
-
 import sys
 from contextlib import suppress
 from io import TextIOWrapper

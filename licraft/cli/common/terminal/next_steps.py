@@ -1,7 +1,5 @@
 """The "next steps" that setup commands print, with shell commands ready to paste."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import sys
@@ -16,7 +14,7 @@ from licraft.provisioning.pool_directory import SSH_LOGIN_FILE
 from licraft.provisioning.pool_files import PlannedServer
 from licraft.util.portable.shells import quote_argument
 
-NextStep = tuple[str, Sequence[str]]
+type NextStep = tuple[str, Sequence[str]]
 """An instruction in one sentence, and the commands that carry it out."""
 
 

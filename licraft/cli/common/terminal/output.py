@@ -3,8 +3,6 @@
 Results go to standard output; all other messages go to standard error.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import stat
@@ -13,16 +11,14 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from itertools import repeat
 from operator import attrgetter
-from typing import Literal, NamedTuple, TypeVar
+from typing import Literal, NamedTuple
 
 from licraft.cli.common.terminal.messages import format_seats as format_seats
 from licraft.cli.common.terminal.messages import is_stderr_terminal as is_stderr_terminal
 from licraft.cli.common.terminal.messages import print_message as print_message
 from licraft.cli.common.terminal.messages import sanitize_for_terminal as sanitize_for_terminal
 
-T = TypeVar("T")
-
-Columns = Mapping[str, Callable[[T], object]]
+type Columns[T] = Mapping[str, Callable[[T], object]]
 """Maps each column heading of a table to a function that returns a row's value for that column."""
 
 _INVISIBLE = re.compile("[\x7f-\x9f\u061c\u200b-\u200f\u2028-\u202e\u2060-\u206f\ufeff]")
@@ -84,7 +80,7 @@ class TableColumn(NamedTuple):
         return map(str.rjust if self.numeric else str.ljust, texts, repeat(self.width))
 
 
-def lay_out_columns(
+def lay_out_columns[T](
     columns: Columns[T], rows: Iterable[T], missing: str = "-"
 ) -> list[TableColumn]:
     """Convert `rows` to text columns that are wide enough for their contents.
@@ -130,7 +126,7 @@ def format_table_lines(columns: Sequence[TableColumn]) -> list[str]:
     return list(map("  ".join, zip(*(column.pad_cells() for column in columns), strict=True)))
 
 
-def print_table(columns: Columns[T], rows: Iterable[T], optional: Sequence[str] = ()) -> None:
+def print_table[T](columns: Columns[T], rows: Iterable[T], optional: Sequence[str] = ()) -> None:
     """Print a table: in color on a terminal, otherwise as plain text with all columns.
 
     If the terminal is too narrow, the columns named in `optional` are dropped in that order.
@@ -169,7 +165,7 @@ def format_age(time: str) -> str:
 _AGE_PRECISION_S = ((86_400, 3600), (600, 60))
 
 
-def select_columns(columns: Columns[T], *headings: str) -> Columns[T]:
+def select_columns[T](columns: Columns[T], *headings: str) -> Columns[T]:
     """Return the columns with the given `headings`, in that order."""
     return {heading: columns[heading] for heading in headings}
 

@@ -1,7 +1,5 @@
 """Messages and signal handling for the commands that hold seats: `checkout` and `exec`."""
 
-from __future__ import annotations
-
 import json
 import signal
 from contextlib import contextmanager

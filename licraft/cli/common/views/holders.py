@@ -1,7 +1,5 @@
 """How commands show the editions and versions of holders, and find those that are in the way."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import TYPE_CHECKING

@@ -1,7 +1,5 @@
 """How commands show the terms of license codes."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from contextlib import suppress
 from typing import TYPE_CHECKING

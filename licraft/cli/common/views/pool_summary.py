@@ -1,7 +1,5 @@
 """The one-line pool summary that `licraft status` and `licraft top` show."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 from typing import cast

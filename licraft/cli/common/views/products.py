@@ -1,9 +1,7 @@
 """How commands show products and the units that they cost."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from msgspec import UnsetType
 
@@ -17,9 +15,6 @@ class _Row(Protocol):
     def product(self) -> FeatureCount | UnsetType | None: ...
 
 
-_RowT = TypeVar("_RowT", bound=_Row)
-
-
 def format_product(product: FeatureCount | UnsetType | None) -> str | None:
     """Format a product as `sim`, or as `solve=8` for several seats. Return None without one."""
     if not product:
@@ -27,7 +22,7 @@ def format_product(product: FeatureCount | UnsetType | None) -> str | None:
     return product.feature if product.count == 1 else f"{product.feature}={product.count}"
 
 
-def add_product_column(columns: Columns[_RowT], rows: Sequence[_RowT]) -> Columns[_RowT]:
+def add_product_column[RowT: _Row](columns: Columns[RowT], rows: Sequence[RowT]) -> Columns[RowT]:
     """Return `columns` with PRODUCT after SEATS, if any row pays for a product.
 
     The count of such a row is in units, so the heading SEATS changes too.

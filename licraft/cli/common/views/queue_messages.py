@@ -1,7 +1,5 @@
 """Messages about a waiting request: its queue position, reason and typical wait time."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from licraft.cli.common.terminal.messages import print_message

@@ -1,7 +1,5 @@
 """How commands show a feature's `SeatCounts`, whatever its license limits."""
 
-from __future__ import annotations
-
 from licraft.cli.common.views.pool_summary import NO_LIMIT
 from licraft.core.seat_counts import SeatCounts
 from licraft.util.plurals import format_count

@@ -1,7 +1,5 @@
 """The next step of a new pool. It goes to standard error, so that scripts are not affected."""
 
-from __future__ import annotations
-
 from licraft.cli.common.terminal.messages import print_message
 from licraft.schema.pool import PoolView
 

@@ -1,9 +1,7 @@
 """How the commands at a parent pool include its sites, or say that they leave them out."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from msgspec import UnsetType
 
@@ -16,7 +14,6 @@ from licraft.schema.unreached_sites import UnreachedSite
 if TYPE_CHECKING:
     from licraft.client import Client
 
-_T = TypeVar("_T")
 
 _MAX_SITES_NAMED = 30
 
@@ -29,7 +26,7 @@ def has_sites(client: Client) -> bool:
         return False  # This only adds to a result that the command already has.
 
 
-def fetch_with_sites(client: Client, description: str, fetch: Callable[..., _T]) -> _T:
+def fetch_with_sites[T](client: Client, description: str, fetch: Callable[..., T]) -> T:
     """Fetch a list with `sites=True`, or without the sites from a server that is too old."""
     try:
         return fetch(sites=True)

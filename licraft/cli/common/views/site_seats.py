@@ -3,8 +3,6 @@
 A scheduler that saw only a site's leased seats would never start the job that makes it lease more.
 """
 
-from __future__ import annotations
-
 from licraft.schema.features import FeatureView
 
 

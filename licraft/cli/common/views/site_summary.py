@@ -1,7 +1,5 @@
 """Sentences about sites, for `licraft status`, `licraft top` and `licraft site`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from datetime import datetime, timedelta
 

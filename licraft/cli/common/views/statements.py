@@ -1,7 +1,5 @@
 """Reading and printing of usage statements, for the administrator's and the vendor's commands."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import click

@@ -1,7 +1,5 @@
 """Commands for settings, administrators, alerts, backups and audit records."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import ClassVar
 

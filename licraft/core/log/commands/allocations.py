@@ -5,8 +5,6 @@ and ignores such a command if that server has gone down or restarted since. `STO
 command's name in the log, and `SINCE` is the first state version that has the command.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import ClassVar
 

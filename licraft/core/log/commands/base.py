@@ -1,7 +1,5 @@
 """The base classes of all commands, and the log entry that carries them."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import ClassVar
 

@@ -1,7 +1,5 @@
 """Commands that book seats for batch jobs, and lend them to job steps."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import ClassVar
 

@@ -1,7 +1,5 @@
 """Commands that track which servers are up, and move checkouts between them."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import ClassVar
 

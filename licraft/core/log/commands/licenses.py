@@ -1,7 +1,5 @@
 """Commands that change the license file, and the clock by which it expires."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import ClassVar
 

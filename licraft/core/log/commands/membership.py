@@ -1,7 +1,5 @@
 """Commands that form the pool, and change its servers and their roles."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import ClassVar
 

@@ -1,7 +1,5 @@
 """Commands that assign and free the places of named users."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import ClassVar
 

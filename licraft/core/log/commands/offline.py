@@ -1,7 +1,5 @@
 """Commands that start, extend and end offline checkouts."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import ClassVar
 

@@ -1,7 +1,5 @@
 """Commands that change the policy and its LDAP groups."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import ClassVar
 

@@ -1,7 +1,5 @@
 """Commands that coordinate the wait queues of the servers."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import ClassVar
 

@@ -1,7 +1,5 @@
 """Commands with which a parent pool leases seats to its sites."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import ClassVar
 

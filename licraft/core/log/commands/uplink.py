@@ -1,7 +1,5 @@
 """Commands with which a site leases seats from its parent pool."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import ClassVar
 

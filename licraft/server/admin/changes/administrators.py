@@ -3,8 +3,6 @@
 This module creates and revokes the tokens, and passes the current access settings to the HTTP API.
 """
 
-from __future__ import annotations
-
 import hashlib
 import secrets
 import shlex

@@ -5,12 +5,9 @@ command, the state machine's rules accept or reject it, and the outcome becomes 
 The command is recorded in the audit log with the requester's name.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import partial
-from typing import TypeVar
 
 from msgspec import UNSET, UnsetType
 
@@ -114,8 +111,6 @@ _DRY_RUN_COMMANDS = (InstallPolicy, RestorePool, SetClock)
 """Commands that change all features at once, and so are tested first with
 `ReplicatedState.dry_run`.
 """
-
-T = TypeVar("T")
 
 
 class AdminChangeHandlers:
@@ -818,7 +813,7 @@ class AdminChangeHandlers:
             f"have no quorum ({fault})"
         )
 
-    async def _await_change(self, change: Awaitable[T], within_s: float) -> T | Problem:
+    async def _await_change[T](self, change: Awaitable[T], within_s: float) -> T | Problem:
         """Wait for a change and return its result. Convert a timeout or proposal error to an error
         response.
         """
@@ -891,5 +886,5 @@ def _checkout_not_found_error(id: str, unreachable_servers: list[str]) -> Proble
     return Problem(404, DenialCode.NOT_FOUND, f"no checkout {id} in this pool")
 
 
-def _unset_to_none(value: T | UnsetType | None) -> T | None:
+def _unset_to_none[T](value: T | UnsetType | None) -> T | None:
     return None if isinstance(value, UnsetType) else value

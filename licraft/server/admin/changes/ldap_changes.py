@@ -7,8 +7,6 @@ Removing a user from a group takes their entry off its member list. An entry tha
 but has become unreadable is therefore suspicious, even if it is only one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 

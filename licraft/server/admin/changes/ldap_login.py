@@ -5,8 +5,6 @@ commits a rejection together with the end of its turn. The next server then know
 after a restart or an election. Until all servers support that, each remembers only its own.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from dataclasses import replace

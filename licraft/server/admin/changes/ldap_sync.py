@@ -5,8 +5,6 @@ little later, and only if nobody has succeeded by then, so the groups stay curre
 leader has no such section or cannot reach the directory.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Collection, Mapping

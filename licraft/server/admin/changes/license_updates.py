@@ -1,7 +1,5 @@
 """Handlers for the license updates that an administrator fetches with `licraft license refresh`."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from functools import partial
 

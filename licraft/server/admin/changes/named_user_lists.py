@@ -2,8 +2,6 @@
 `core.licenses.named_users`).
 """
 
-from __future__ import annotations
-
 import shlex
 from collections import Counter
 

@@ -1,7 +1,5 @@
 """Preview of how a policy would affect the clients that currently hold seats."""
 
-from __future__ import annotations
-
 import asyncio
 from datetime import UTC, datetime
 

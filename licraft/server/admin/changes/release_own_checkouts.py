@@ -7,8 +7,6 @@ administrator's revocation, it frees the seats only once the application that ho
 notified.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from math import ceil

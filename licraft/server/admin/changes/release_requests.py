@@ -5,8 +5,6 @@ server receives it. The server that has the checkout forwards the request in its
 responses, even after the checkout has moved. Release requests are lost when a server restarts.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Awaitable, Callable
 from math import ceil
@@ -38,7 +36,7 @@ MAX_REQUESTS = 1000
 _SINCE = 3
 """The first state version whose servers forward release requests to holders."""
 
-HeartbeatHandler = Callable[[HeartbeatRequest], HeartbeatsResult | Awaitable[HeartbeatsResult]]
+type HeartbeatHandler = Callable[[HeartbeatRequest], HeartbeatsResult | Awaitable[HeartbeatsResult]]
 
 
 class ReleaseRequests:

@@ -4,8 +4,6 @@ Each difference is applied with the command that an administrator would use, so 
 validate it and the audit log records it. The backup's offline and booked seats are not restored.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from dataclasses import asdict, replace

@@ -1,7 +1,5 @@
 """Handlers with which administrators add and change sites, and connect a site to its parent."""
 
-from __future__ import annotations
-
 import secrets
 
 from licraft.core.command_outcomes import CommandEffect, DenialCode

@@ -7,11 +7,9 @@ administrator had sent it the corresponding signal on its machine. A reload repo
 each step, and a restart is rejected if the server would fail to start again.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 import msgspec
 
@@ -66,9 +64,6 @@ class ReloadableFiles(Protocol):
         Return "" if it would start.
         """
 
-
-_Request = TypeVar("_Request")
-_T = TypeVar("_T")
 
 SERVICE_RPC = Rpc(b"service:", TEXT, msgpack_codec(_ProcessStatus), since=SignalServer.SINCE)
 """Requests the status of a server's process. The text is `log`, an order, or empty."""
@@ -244,9 +239,9 @@ class ProcessControl:
     ) -> _ProcessStatus | Problem:
         return await self._send_rpc(server, SERVICE_RPC, action, _ASK_S)
 
-    async def _send_rpc(
-        self, server: str, rpc: Rpc[_Request, _T], request: _Request, timeout_s: float
-    ) -> _T | Problem:
+    async def _send_rpc[RequestT, T](
+        self, server: str, rpc: Rpc[RequestT, T], request: RequestT, timeout_s: float
+    ) -> T | Problem:
         context = self._context
         if server == context.name:
             return rpc.response.decode(await context.peers.handle(server, rpc, rpc.encode(request)))

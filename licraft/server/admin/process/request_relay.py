@@ -8,8 +8,6 @@ A large or streamed response is fetched one chunk at a time, as fast as the call
 it neither fills memory nor delays the Raft messages on the same connection.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import AsyncIterator, Awaitable, Callable
@@ -57,9 +55,9 @@ class RelayedResponse(msgspec.Struct, array_like=True):
 
 
 Chunks = AsyncIterator[bytes]
-RelayHandler = Callable[[RelayedRequest], Awaitable[tuple[RelayedResponse, Chunks | None]]]
+type RelayHandler = Callable[[RelayedRequest], Awaitable[tuple[RelayedResponse, Chunks | None]]]
 """Handles a request from a peer. It returns the response, and the body if that is streamed."""
-ErrorEncoder = Callable[[Problem], RelayedResponse]
+type ErrorEncoder = Callable[[Problem], RelayedResponse]
 
 RELAY_RPC = Rpc(b"relay:", msgpack_codec(RelayedRequest), msgpack_codec(RelayedResponse), since=4)
 READ_RPC = Rpc(b"relay-read:", RAW, RAW, since=4)

@@ -6,8 +6,6 @@ requests is served. If the first request in the queue is then still short of uni
 and so are the groups behind it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass
 

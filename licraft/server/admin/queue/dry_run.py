@@ -1,7 +1,5 @@
 """Dry-run checkouts, which report whether seats would be granted now and, if not, why."""
 
-from __future__ import annotations
-
 import asyncio
 from bisect import bisect_left
 from collections.abc import Iterable

@@ -5,8 +5,6 @@ queue therefore queries every server. The result is cached for at least a second
 clients ask for their position.
 """
 
-from __future__ import annotations
-
 import asyncio
 from bisect import bisect_left
 from functools import cached_property

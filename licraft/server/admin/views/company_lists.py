@@ -1,7 +1,5 @@
 """Merges the lists of a parent and its sites. Nothing in a site's list is trusted."""
 
-from __future__ import annotations
-
 import heapq
 import re
 from collections import Counter

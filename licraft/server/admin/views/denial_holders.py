@@ -4,8 +4,6 @@ That reveals nothing new: whoever may check out seats may also list their holder
 not see names, get neither these denials nor their texts in events.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Coroutine
 from dataclasses import dataclass

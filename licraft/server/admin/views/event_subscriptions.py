@@ -4,8 +4,6 @@ The server keeps only a position in the event stream for each subscriber, and ne
 subscriber that is too slow misses events, and receives an event that says how many it missed.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Mapping

@@ -7,8 +7,6 @@ numbered, and each feature records the refresh in which it last changed. A calle
 number of the last refresh that the caller has seen.
 """
 
-from __future__ import annotations
-
 import asyncio
 
 from msgspec.structs import replace

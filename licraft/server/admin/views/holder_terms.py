@@ -1,7 +1,5 @@
 """What lists of holders say about versions and options, and whom they leave out."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from functools import cache, cached_property
 

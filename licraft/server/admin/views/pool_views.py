@@ -1,7 +1,5 @@
 """Handlers that build the responses to `GET` requests from this server's state."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import Awaitable, Container

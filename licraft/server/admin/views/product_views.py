@@ -1,7 +1,5 @@
 """The prices of products and their use in the whole pool, as the views of features show them."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """This server's source of `SeatCounts`, for every view of the pool."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from licraft.core.counting.competition import Competition

@@ -3,8 +3,6 @@
 The terminal and the web UI both show the steps that `GET /v1/pool` lists.
 """
 
-from __future__ import annotations
-
 from licraft.core.licenses.license import CodeStatus
 from licraft.core.seats.ledger import CheckoutLedger
 from licraft.schema.pool import SetupStep

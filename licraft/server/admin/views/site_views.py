@@ -1,7 +1,5 @@
 """Handlers that describe a parent pool's sites, or a site's connection to its parent."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import Mapping

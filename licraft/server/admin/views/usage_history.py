@@ -5,8 +5,6 @@ keeps the last two hours at one-minute resolution and the last day at ten-minute
 takes 19 MB for 4,000 features.
 """
 
-from __future__ import annotations
-
 from array import array
 from collections import Counter, deque
 from collections.abc import Iterator
@@ -31,7 +29,7 @@ STEPS_PER_LONG_STEP = 10
 LONG_STEPS = 144
 _BATCH_SIZE = 500
 
-_SamplesByFeature = dict[str, "array[int]"]
+type _SamplesByFeature = dict[str, array[int]]
 """For each feature, a flat array that holds the values of consecutive samples."""
 _VALUES_PER_SAMPLE = 4
 """The values in each sample: seats in use, seats in service, seats waited for, and denied

@@ -5,8 +5,6 @@ server process that would delay checkouts and lease renewals, even in a separate
 used here only waits for the child's output. Between reports, the child builds missing summaries.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os
@@ -106,7 +104,7 @@ class _StatementRequest:
     features: tuple[str, ...]
 
 
-_ReportKey = tuple[ReportDateRange | _StatementRequest, int]
+type _ReportKey = tuple[ReportDateRange | _StatementRequest, int]
 
 
 @dataclass(slots=True)

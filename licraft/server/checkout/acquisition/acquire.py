@@ -6,8 +6,6 @@ changes meanwhile, it ends in `Retry` and gives back its `PassResources`. A wait
 therefore holds no quota claims, and each decision is based on the current state.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import Callable, Sequence

@@ -5,8 +5,6 @@ through `AdmissionController.admit`. It has no side effects; the caller carries 
 returns.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 

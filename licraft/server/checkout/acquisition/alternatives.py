@@ -6,8 +6,6 @@ then gets one queue entry, under which all its ways wait. The first to get its s
 the same seats would do for several, `GrantManager.serve_queue` gives them to the best.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import Callable, Sequence
@@ -39,7 +37,7 @@ MAX_QUEUED_WAYS = 16
 """The most combinations of alternatives in which one request waits."""
 _MAX_REASONS = 3
 
-Choices = Sequence[Sequence[SeatRequest]]
+type Choices = Sequence[Sequence[SeatRequest]]
 """For each requested feature, the requests that could serve it, best first."""
 
 

@@ -5,8 +5,6 @@ the wait queue, which would cost as much as everything else. A request for which
 continues in `SeatAcquirer`, like any other.
 """
 
-from __future__ import annotations
-
 import asyncio
 
 from licraft.core.client_identity import ClientIdentity

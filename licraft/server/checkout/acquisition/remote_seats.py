@@ -9,8 +9,6 @@ to the server of a request that is about to take it over.
 Servers find both kinds of seat through `seats.reusable_seat_offers`.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable, Sequence
 

@@ -4,8 +4,6 @@ A site's leader asks its parent for those seats. A parent asks its sites to retu
 they do not use. A request that would be denied at once is held briefly, so that either can happen.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import Iterable, Iterator, Mapping
@@ -78,7 +76,7 @@ class _Need:
     """Whether it replaces a checkout whose program may still be running."""
 
 
-_Needs = dict[tuple[QueueEntry, str, tuple[str, ...]], _Need]
+type _Needs = dict[tuple[QueueEntry, str, tuple[str, ...]], _Need]
 """The needs by request, feature and classes."""
 
 

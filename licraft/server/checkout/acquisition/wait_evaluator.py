@@ -5,8 +5,6 @@ against the current license, policy and quota counters. Nothing changes but the 
 of what it has waited for.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Sequence
 from dataclasses import replace
 
@@ -46,7 +44,7 @@ from licraft.server.seats.wait_history import name_history
 from licraft.server.seats.wait_queue import POSITION_HOLD_S
 from licraft.server.seats.waiters import QueueOrder, WaitCondition, Waiter
 
-GrantPlans = list[tuple[SeatRequest, GrantPlan]]
+type GrantPlans = list[tuple[SeatRequest, GrantPlan]]
 """The parts of an `AcquireRequest`, each paired with its grant plan."""
 
 _MAX_ACTIVE_IDENTICAL = 32

@@ -1,7 +1,5 @@
 """Recording where an offline checkout or a booking came from, to apply the policy to it later."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 

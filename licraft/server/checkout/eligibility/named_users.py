@@ -2,8 +2,6 @@
 (`core.licenses.named_users`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from itertools import islice

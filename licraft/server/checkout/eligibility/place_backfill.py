@@ -3,8 +3,6 @@
 Older lists do not record it, so the next user to ask could otherwise take that place.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """Evaluation of the site policy for a client: access, priority, limits and reservations."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable
@@ -58,8 +56,8 @@ TIMER_VERBS = frozenset(("idle", "linger", "max_time"))
 """The kinds of rules that apply to a checkout after its request has ended."""
 _DAY_S = 86_400
 
-_Name = str | UnsetType
-_CacheKey = tuple[str, str, str, str, _Name, str, _Name]
+type _Name = str | UnsetType
+type _CacheKey = tuple[str, str, str, str, _Name, str, _Name]
 """The feature name, followed by the fields of a `PolicyClient` as the client sent them."""
 
 

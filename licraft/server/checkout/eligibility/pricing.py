@@ -4,8 +4,6 @@ Admission, the queue and the ledger then deal with seats of one counted feature,
 checkout. `alternatives` tries the requests in turn if there are several.
 """
 
-from __future__ import annotations
-
 import math
 from collections import Counter
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Referrals: the denials with which a site sends a client on to its parent pool."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import TypeVar
 

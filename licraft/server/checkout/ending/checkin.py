@@ -7,8 +7,6 @@ The holder's own checkin is not in the Raft log. One from another process is *co
 may still use the token, so the checkout is fenced like a revoked one before it is checked in.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable, Mapping
 from dataclasses import replace

@@ -14,8 +14,6 @@ A duplicate with the ID of the kept checkout needs care, because all records go 
   Unless the ID is abandoned, the owner must therefore confirm that it still has the kept checkout.
 """
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import dataclass
 from itertools import starmap

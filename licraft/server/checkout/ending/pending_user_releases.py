@@ -6,8 +6,6 @@ and the next one therefore never use a seat at the same time. Releases are broad
 because the next heartbeat may arrive at any of them.
 """
 
-from __future__ import annotations
-
 import asyncio
 
 import msgspec

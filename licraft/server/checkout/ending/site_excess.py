@@ -4,8 +4,6 @@ That happens after a write-off, or when an uncounted feature becomes counted. Al
 same split of the kept seats from the allocation table, and each chooses among its own checkouts.
 """
 
-from __future__ import annotations
-
 import math
 from collections import Counter
 from collections.abc import Iterable

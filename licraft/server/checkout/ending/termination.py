@@ -5,8 +5,6 @@ renewal, which would keep the seats for longer, and again for a checkout that th
 moved here from another server. It is skipped while `CheckoutTerminator.is_needed` is false.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from licraft.core.command_outcomes import DenialCode

@@ -1,7 +1,5 @@
 """A client's request to acquire seats, and this server's progress on it (see `acquire`)."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import Callable, Iterable, Sequence
@@ -147,7 +145,7 @@ class Retry:
     reason: RetryReason
 
 
-Setback = Denied | Retry
+type Setback = Denied | Retry
 """Why a step ends its pass. A step that lets the pass continue returns None."""
 
 

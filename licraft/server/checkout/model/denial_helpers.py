@@ -1,7 +1,5 @@
 """Helpers for denials: building the HTTP error body, and suggesting a remedy."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from licraft.core.command_outcomes import DenialCode

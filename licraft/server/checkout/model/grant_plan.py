@@ -3,8 +3,6 @@
 `AdmissionController` creates them.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from enum import Enum
 

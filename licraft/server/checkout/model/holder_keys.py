@@ -5,8 +5,6 @@ was formed again from the same `pool.secret` must therefore not accept the origi
 it was restored from the original's backup.
 """
 
-from __future__ import annotations
-
 import hmac
 from base64 import b32encode
 

@@ -1,7 +1,5 @@
 """Generation of checkout ids and client ids for requests that do not supply them."""
 
-from __future__ import annotations
-
 import os
 from typing import Final
 

@@ -3,8 +3,6 @@
 Other modules decide whether a request is granted or denied.
 """
 
-from __future__ import annotations
-
 from datetime import date
 from typing import Final, cast
 

@@ -1,7 +1,5 @@
 """The request type of the slow path: what a program asked for, and the seats that pay for it."""
 
-from __future__ import annotations
-
 from msgspec import UNSET, Struct, UnsetType
 
 from licraft.core.licenses.licensed_prices import LicensedPrice

@@ -1,7 +1,5 @@
 """Which clients may share a seat, by the attributes in a license code's `share` option."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import msgspec

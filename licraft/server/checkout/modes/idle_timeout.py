@@ -4,8 +4,6 @@ Only the client knows how long it has been idle, and it reports that in its hear
 sets the timeout (`idle`), and the vendor's license may set a minimum (`min_idle`).
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Iterable
 

@@ -6,8 +6,6 @@ this server's ledger under a different id, with the quota claim of their checkou
 to other servers (see `remote_seats`). `takeover` decides which of them a request gets.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ Few features use these, and the others stay on the fast path. A feature's `Featu
 which checks it needs, and is computed once for each license and policy.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 from itertools import islice

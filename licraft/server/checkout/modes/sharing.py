@@ -10,8 +10,6 @@ of them, `shared_claims` counts them toward quotas, and `remote_seats` handles c
 requests arrive at other servers.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field

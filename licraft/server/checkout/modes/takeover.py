@@ -5,8 +5,6 @@ server. A request takes over lingering seats of what it asks for until they cove
 linger for other products end only if it would not fit otherwise.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 

@@ -6,8 +6,6 @@ copies the start time of those that have the same limit. Job steps are exempt, b
 has an end time.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from math import inf

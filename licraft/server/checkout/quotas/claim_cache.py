@@ -17,8 +17,6 @@ claim of its own when it lasts longer than a second, moves, or survives a restar
 `QuotaClaimer`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 

@@ -5,8 +5,6 @@ needs. From that name, every server can work out which free seats the request is
 requests choose among the remaining seats.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections import Counter
 from collections.abc import Hashable, Iterable, Iterator, Sequence

@@ -6,8 +6,6 @@ get them in between. Steps are admitted and queued like any other request (see `
 and `SeatAcquirer`).
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from functools import partial
 

@@ -1,7 +1,5 @@
 """The quotas of products: what a checkout must claim, and the denials if there is no room."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from msgspec import structs

@@ -7,8 +7,6 @@ a large one. Job steps, owners of reserved seats and requests with an `overtake`
 (see `Precedence`).
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Hashable, Iterator, Sequence
 from dataclasses import dataclass, replace

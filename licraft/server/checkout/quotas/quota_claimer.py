@@ -14,8 +14,6 @@ can cause a limit to be exceeded. A checkout needs a claim only in these cases:
 A busy server reuses claims on limits, so that most checkouts need no commit (see `claim_cache`).
 """
 
-from __future__ import annotations
-
 import asyncio
 from bisect import bisect_left
 from collections.abc import Callable, Iterable, Iterator, Sequence

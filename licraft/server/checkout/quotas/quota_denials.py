@@ -1,7 +1,5 @@
 """The denial for a claim that does not fit a quota (see `core.counting.admission`)."""
 
-from __future__ import annotations
-
 from licraft.core.command_outcomes import DenialCode
 from licraft.core.counting.admission import Quota, QuotaKind
 from licraft.core.counting.supply import has_displaced_holders

@@ -1,7 +1,5 @@
 """The denial of a request for which a feature has too few seats. Dry runs get the same one."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import replace
 

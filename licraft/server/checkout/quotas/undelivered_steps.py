@@ -4,8 +4,6 @@ A step's checkout enters the ledger when its command commits, even if the client
 by then. Nobody has its token, so it would hold the job's seats until it expires.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable
 
@@ -13,7 +11,7 @@ from licraft.core.command_outcomes import CommandEffect
 from licraft.schema.problems import Problem
 from licraft.server.seats.grants import GrantManager
 
-_Effect = CommandEffect | Problem
+type _Effect = CommandEffect | Problem
 
 
 class UndeliveredSteps:

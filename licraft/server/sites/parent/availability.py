@@ -3,8 +3,6 @@
 They are for dry runs, monitoring and job schedulers. No grant depends on them.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Container
 from dataclasses import dataclass

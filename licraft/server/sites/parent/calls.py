@@ -5,13 +5,10 @@ travels in the next signed answer to the site, which ignores further copies. The
 result to any server, and that passes it to the caller. Nothing is stored or committed.
 """
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
-from typing import TypeVar
 
 import msgspec
 
@@ -28,8 +25,6 @@ from licraft.server.sites.messages import (
 )
 from licraft.server.sites.operations import Operation
 from licraft.server.sites.status import has_contact
-
-_RequestT = TypeVar("_RequestT", bound=LeaseRequest | WatchRequest)
 
 CALL_S = 2.5
 """How long a call stays open. Clients wait twice as long for a response."""
@@ -196,12 +191,12 @@ class SiteCalls:
             and self._is_latest(name, (request.instance, request.serial))
         )
 
-    def deliver_with(
-        self, handle: Callable[[str, _RequestT], Awaitable[msgspec.Struct]]
-    ) -> Callable[[str, _RequestT], Awaitable[msgspec.Struct]]:
+    def deliver_with[RequestT: LeaseRequest | WatchRequest](
+        self, handle: Callable[[str, RequestT], Awaitable[msgspec.Struct]]
+    ) -> Callable[[str, RequestT], Awaitable[msgspec.Struct]]:
         """Wrap the handler of polls or renewals, so that its answers carry the site's calls."""
 
-        async def handle_and_deliver(name: str, request: _RequestT) -> msgspec.Struct:
+        async def handle_and_deliver(name: str, request: RequestT) -> msgspec.Struct:
             own = request.instance, request.serial
             if not request.takes_calls and self._is_latest(name, own):
                 self._old[name] = own

@@ -1,7 +1,5 @@
 """What a parent pool offers to its sites: classes of seats, prices and the policy."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 from collections import Counter

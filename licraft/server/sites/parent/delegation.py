@@ -1,7 +1,5 @@
 """The parent's permission for a site's key to sign license proofs (`Proof.site`)."""
 
-from __future__ import annotations
-
 from base64 import urlsafe_b64encode
 from collections.abc import Sequence
 from datetime import UTC, date, datetime

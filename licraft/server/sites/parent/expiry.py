@@ -4,8 +4,6 @@ Either of two clocks can show that. The leader's monotonic clock is exact, but s
 each leader. The pool clock survives restarts, but needs a wider margin.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import islice
 

@@ -1,9 +1,6 @@
 """The parent's authentication of requests from sites, and the signing of its answers."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
-from typing import TypeVar
 
 import msgspec
 
@@ -22,8 +19,6 @@ from licraft.server.sites.messages import (
     request_text,
 )
 from licraft.server.sites.parent.identity import SiteIdentityGuard
-
-RequestT = TypeVar("RequestT", bound=SiteRequest)
 
 _REQUESTS_PER_S = 30.0
 _BURST = 60.0
@@ -45,7 +40,7 @@ class SiteGateway:
         """Each site's last valid certificate, after the credential and the pool key in it."""
         self._busy_until_s: dict[str, float] = {}
 
-    async def serve(
+    async def serve[RequestT: SiteRequest](
         self,
         kind: str,
         message: SiteMessage,

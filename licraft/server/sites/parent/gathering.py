@@ -4,8 +4,6 @@ Seats reach a site as they reach a booking: an ordinary checkout gathers them, s
 admission and queue, and a command then moves them from this server to the pool.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 from contextlib import suppress

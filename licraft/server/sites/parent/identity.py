@@ -1,7 +1,5 @@
 """The parent's decision whether a pool with a site's credential may act as that site."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from licraft.core.command_outcomes import DenialCode

@@ -3,8 +3,6 @@
 These functions only calculate. `leasing` acquires the seats that are missing, and commits.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
@@ -24,7 +22,7 @@ from licraft.server.sites.messages import FeatureReport, Trade, Wish, limit_wish
 from licraft.server.sites.parent.catalog import OfferedClass, list_sold_seats
 from licraft.server.sites.parent.reseating import reseat_holders
 
-OfferedClasses = Mapping[str, OfferedClass]
+type OfferedClasses = Mapping[str, OfferedClass]
 
 
 @dataclass(frozen=True, slots=True)

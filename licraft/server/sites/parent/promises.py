@@ -3,8 +3,6 @@
 Those are the renewals that start before the lease ends, and the codes of a rotated vendor key.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from licraft.core.counting import admission

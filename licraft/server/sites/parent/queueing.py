@@ -4,8 +4,6 @@ For a contested feature (see `turns`), a site lists them with their priorities a
 and if it runs an older release, it names only its earliest request.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field

@@ -5,8 +5,6 @@ class that has room, and back when a closer one has. Either move is safe even if
 answer, because the parent goes on counting the earlier lease (`core.rules.site_holders`).
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Sequence
 

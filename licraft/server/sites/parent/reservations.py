@@ -1,7 +1,5 @@
 """Taking back leased seats that the policy has reserved since they were leased."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass

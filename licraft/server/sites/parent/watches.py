@@ -1,7 +1,5 @@
 """The long polls through which a parent reaches its sites, which open all connections."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 

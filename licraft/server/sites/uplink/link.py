@@ -4,8 +4,6 @@ Each attempt commits a new serial number first, so no request is ever sent twice
 a long poll lets the parent ask for seats back, or say that it has some.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable

@@ -1,9 +1,7 @@
 """A site's signed calls to its parent pool."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 import msgspec
 
@@ -22,8 +20,6 @@ from licraft.server.sites.messages import (
     request_text,
 )
 from licraft.util.text_input import to_safe_line
-
-AnswerT = TypeVar("AnswerT", bound=msgspec.Struct)
 
 _MAX_ERROR_CHARS = 300
 
@@ -51,7 +47,7 @@ class ParentTransport(Protocol):
         """Close all connections."""
 
 
-TransportFactory = Callable[[ParentConnection], ParentTransport]
+type TransportFactory = Callable[[ParentConnection], ParentTransport]
 
 
 class ParentClient:
@@ -66,7 +62,7 @@ class ParentClient:
         self._url_index = 0
         self._parent_instance = ""
 
-    async def call(
+    async def call[AnswerT: msgspec.Struct](
         self, kind: str, request: SiteRequest, answer_type: type[AnswerT], timeout_s: float
     ) -> AnswerT:
         """Send a request to `/v1/site/KIND`, and return the verified answer. Raises ParentError.
@@ -126,7 +122,7 @@ class ParentClient:
             await transport.close()
 
 
-def read_reply(
+def read_reply[AnswerT: msgspec.Struct](
     status: int, body: bytes, parent_key: str, signature: str, answer_type: type[AnswerT]
 ) -> AnswerT | WrongInstance:
     """Verify and decode the response to the request that has `signature`. Raises ParentError."""

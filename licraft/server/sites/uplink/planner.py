@@ -1,7 +1,5 @@
 """Collects the inputs of `planning` at a site's leader, and remembers each feature's trend."""
 
-from __future__ import annotations
-
 import math
 from collections import Counter
 from collections.abc import Container, Mapping

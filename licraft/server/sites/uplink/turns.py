@@ -5,8 +5,6 @@ floor that is checked in, and its requests wait in the parent's queue (see `queu
 gets its *turn* at the site when the parent has served it. None of this affects safety.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import Mapping, Sequence

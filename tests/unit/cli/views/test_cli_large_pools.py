@@ -1,7 +1,5 @@
 """Command output for a thousand features and a million seats, including on narrow terminals."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -6,8 +6,6 @@ checkouts, take over checkouts from a working peer, respond `pending` for checko
 peer, and adopt checkouts of a down peer in two steps.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter, deque
 from collections.abc import Awaitable, Callable

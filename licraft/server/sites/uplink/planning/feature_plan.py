@@ -1,7 +1,5 @@
 """Plans the lease of one feature."""
 
-from __future__ import annotations
-
 from collections import Counter
 from dataclasses import replace
 

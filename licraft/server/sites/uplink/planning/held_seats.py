@@ -1,7 +1,5 @@
 """Which seats a site may be using. The parent frees all others, so safety depends on this."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping
 from dataclasses import replace

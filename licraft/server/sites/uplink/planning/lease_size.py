@@ -1,7 +1,5 @@
 """How many seats a site wants, whatever their classes, and when it returns the others."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Plans a feature with several classes of seats, while its requests take turns (see `turns`)."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass, replace

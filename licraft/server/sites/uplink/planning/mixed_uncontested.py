@@ -1,7 +1,5 @@
 """Plans a feature with several classes of seats, while its requests need no turns."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Container, Sequence
 from dataclasses import dataclass, replace

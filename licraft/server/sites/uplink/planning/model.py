@@ -1,7 +1,5 @@
 """The inputs and the result of planning one feature. Seats are listed by class ID."""
 
-from __future__ import annotations
-
 import math
 from collections import Counter
 from collections.abc import Mapping, Sequence

@@ -1,7 +1,5 @@
 """Which of a site's requests wait in the parent's queue while they take turns (see `turns`)."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from itertools import islice

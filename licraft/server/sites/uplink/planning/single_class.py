@@ -1,7 +1,5 @@
 """Plans a feature whose seats are all alike, so that only their number matters."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from licraft.server.sites.messages import Wish

@@ -5,8 +5,6 @@ seats than its cap allows. If the parent does not serve one kind of request, the
 take turns (see `turns`), and the stalled kind leaves room under the cap for the others.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import replace
 
@@ -14,7 +12,7 @@ from licraft.core.site_records import timeouts
 from licraft.core.site_records.sites import SeatDemand
 from licraft.server.sites.uplink.planning.model import DemandByServer, FeaturePlan
 
-RowsByKind = dict[tuple[str, ...], SeatDemand]
+type RowsByKind = dict[tuple[str, ...], SeatDemand]
 """The row with the first request of each kind, by the classes that the kind accepts."""
 
 

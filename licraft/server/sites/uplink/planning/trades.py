@@ -4,8 +4,6 @@ A job step or a takeover already has its seats, but may need another license cod
 cannot return those seats first, and may be unable to lease more.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
