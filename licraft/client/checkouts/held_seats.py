@@ -293,10 +293,13 @@ class CheckoutManager:
         self._confirmations.add(task)
         task.add_done_callback(self._confirmations.discard)
 
-    async def wait_for_confirmations(self) -> None:
-        """Wait briefly for the pool to free lost seats, which a new checkout may need."""
+    async def wait_for_confirmations(self, *, may_reuse_id: bool) -> None:
+        """Wait briefly for the pool to free lost seats, which a new checkout may need.
+
+        With `may_reuse_id`, wait to the end: a late checkin would end a checkout with the same ID.
+        """
         if self._confirmations:
-            await asyncio.wait(self._confirmations, timeout=OLD_SEAT_S)
+            await asyncio.wait(self._confirmations, timeout=None if may_reuse_id else OLD_SEAT_S)
 
     async def wait_for_background_tasks(self, timeout_s: float) -> bool:
         """Wait for the background tasks, and return whether all of them finished in time.

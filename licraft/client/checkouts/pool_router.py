@@ -80,7 +80,7 @@ class PoolLink(Struct, eq=False):
                 unreached.append(error)
             raise error
         self.skip_until_s = -math.inf
-        await self.manager.wait_for_confirmations()
+        await self.manager.wait_for_confirmations(may_reuse_id=request.id is not None)
         try:
             if self.crash_recovery is not None:
                 return await self.crash_recovery.check_out(request, unreached)

@@ -49,3 +49,21 @@ async def test_a_new_checkout_does_not_overtake_the_confirmation(id):
         async with client.checkout("cad", CAD, id=id) as seat:
             await pool.advance(TTL_S)
             assert seat.valid
+
+
+async def test_a_slow_confirmation_does_not_end_a_new_checkout_with_the_same_id():
+    async with WholePool(1) as pool, pool.client() as client:
+        send = pool.line.request
+
+        async def delay_checkins(method, url, path, *rest, **more):
+            await asyncio.sleep(0.8 if path == "/v1/checkins" else 0.0)
+            return await send(method, url, path, *rest, **more)
+
+        pool.line.request = delay_checkins
+        lost = asyncio.Event()
+        revoked = await client.checkout("cad", id="mine", on_lost=lambda _: lost.set())
+        await pool.server(pool.leader).admin.change_handlers.revoke_checkout(revoked.id)
+        await asyncio.wait_for(lost.wait(), TTL_S)
+        async with client.checkout("cad", id="mine") as seat:
+            await pool.advance(TTL_S)
+            assert seat.valid
