@@ -8,6 +8,7 @@ from support.virtual.failover_helpers import in_use, make_failover_pool, wait_un
 from support.virtual.named_users import install, sign
 from support.virtual.reused_seats import ANN, BOB, assert_only_new_holder_is_renewed, fill, take
 from support.virtual.scenario_helpers import fate_of, heartbeat_and_confirm
+from support.virtual.sites import Company, ask
 
 from licraft.core import state_version
 from licraft.core.log.commands import FenceCheckout
@@ -157,3 +158,21 @@ async def test_the_seats_are_freed_in_a_pool_of_the_previous_state_version(monke
         is_fenced = bool(pool.server("gamma").state.servers["gamma"].moved_checkouts)
         assert is_fenced == (server == "gamma")  # A server of 1.2 gets an ordinary checkin.
         await take(pool, BOB)
+
+
+@pytest.mark.parametrize("is_cut_off", [False, True])
+@pytest.mark.parametrize("how", [{"commit": True}, {"address": OTHER}])
+async def test_a_site_commits_the_checkin_without_its_parent(how, is_cut_off):
+    async with Company({"cad": 1}, servers=1) as company:
+        site = await company.add_site(servers=3)
+        with act_from_address(HOLDER):
+            old = await ask(site, server="gamma", wait=10.0)
+        await site.advance(1.0)
+        site.parent_link.is_cut = is_cut_off
+        assert await check_in(site, "gamma", old, **how) == [old.id]
+        new = await ask(site, user="bob", server="gamma")
+        for name in site.names:  # Only the Raft log may know of the checkin.
+            site.server(name).grants.tombstones._current.clear()
+        server = await crash(site)
+        await site.advance(0.1)
+        await assert_only_new_holder_is_renewed(site, server, old, new)

@@ -13,6 +13,7 @@ from licraft.licensing.keys import generate, public_text
 from licraft.schema.checkouts import HeartbeatRequest
 from licraft.schema.sites import SiteLimitsBody, SiteSettings, SiteWriteOff
 from licraft.server.consensus.pool_key import PoolKey
+from licraft.server.license.leased_seats import MIN_TTL_S
 from licraft.server.sites.parent.delegation import sign_delegation
 from licraft.testing import InProcessPool, SiteLink
 
@@ -71,6 +72,27 @@ async def test_after_a_write_off_only_the_excess_ends(servers, counts, taken, st
         assert [each.is_valid for each in holders] == staying
         assert "uses more seats" in holders[staying.index(False)].warnings[0]
         assert (await ask(lyon)).code == "no_seats"
+
+
+@pytest.mark.parametrize("confirms", [False, True])
+async def test_an_excess_seat_is_in_use_until_its_holder_confirms_or_its_ttl_ends(confirms):
+    async with Company({"cad": 2}, servers=1) as company:
+        lyon = await company.add_site(lease=200)
+        first, last = await hold_all(company, lyon, [1, 1])
+        await write_off(company, lyon, 1)
+        await until_warned(lyon, [last])
+        await lyon.advance(1.5 * TTL_S)
+        last.task.cancel()
+        await lyon.advance(last.until_s - lyon.now() - MIN_TTL_S / 2)
+        for _ in range(2):  # The first response may get lost.
+            (result,) = await lyon.heartbeat("alpha", last.token)
+            assert (result.status, result.code, result.cause) == ("lost", "no_seats", "site_excess")
+        ledger = lyon.server("alpha").grants.ledger
+        assert ledger.get(last.seat.id)
+        if confirms:
+            await lyon.checkin("alpha", last.token)
+        await lyon.until(lambda: not ledger.get(last.seat.id), within_s=3.0)
+        assert (last.is_valid, first.is_valid) == (confirms, True)
 
 
 @pytest.mark.parametrize("where", ["site", "parent"])
