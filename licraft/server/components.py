@@ -241,6 +241,7 @@ class ClientComponents:
             code_selector,
             quota_claimer,
         )
+        activity.events.listeners.append(seat_modes.ends.forget_if_granted_again)
         seats.ledger_sync.reported_idle_s = seat_modes.idle_timeouts.reported_idle_s
         self.admission = AdmissionController(
             replicated,

@@ -11,6 +11,9 @@ from dataclasses import dataclass, field
 
 from licraft.core.seats.ledger import LedgerCheckout
 from licraft.schema.checkouts import HeartbeatResult
+from licraft.schema.events import EventKind
+from licraft.schema.public_client_ids import public_client_id
+from licraft.server.events.stream import StoredEvent
 from licraft.server.seats.grants import GrantManager
 from licraft.server.seats.heartbeat_entries import HeartbeatEntry
 from licraft.server.seats.sharer_rosters import SharerRosters, mark_of
@@ -29,7 +32,8 @@ class _PendingEnd:
 class PendingEnds:
     """The one way in which a heartbeat ends a running checkout, or one client's share of it."""
 
-    def __init__(self, grants: GrantManager, rosters: SharerRosters) -> None:
+    def __init__(self, server: str, grants: GrantManager, rosters: SharerRosters) -> None:
+        self._server = server
         self._grants = grants
         self._rosters = rosters
         self.by_id: dict[str, _PendingEnd] = {}
@@ -69,6 +73,19 @@ class PendingEnds:
         ledger = self._grants.ledger
         for id in [id for id in self.by_id if not (ledger.get(id) or id in ledger.departing)]:
             del self.by_id[id]
+
+    def forget_if_granted_again(self, stored_event: StoredEvent) -> None:
+        """Let a checkout simply expire if its client has used its ID again at another server.
+
+        A later revocation would leave a tombstone that keeps the new checkout from failing over.
+        """
+        event = stored_event.event
+        if event.checkout not in self.by_id or event.kind is not EventKind.GRANTED:
+            return
+        old = self._grants.ledger.get(event.checkout)
+        client = event.client.id if event.client else ""
+        if old and event.server != self._server and client == public_client_id(old.client.id):
+            del self.by_id[old.id]
 
     def _find_reason_of_all(self, checkout: LedgerCheckout) -> str:
         pending = self._find(checkout)

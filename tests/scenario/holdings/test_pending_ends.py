@@ -9,9 +9,11 @@ from support.virtual.failover_helpers import (
     LEASE_S,
     TTL_S,
     heartbeats_not_forwarded,
+    in_use,
     make_failover_pool,
     wait_until_marked_down,
 )
+from support.virtual.proved_seats import CUSTOMER, Site
 from support.virtual.reused_seats import ANN, BOB
 from support.virtual.scenario_helpers import heartbeat_and_confirm, report_idle_times
 
@@ -20,6 +22,7 @@ from licraft.schema.checkouts import CheckoutRequest, ClientInfo
 from licraft.schema.events import EventKind
 from licraft.schema.policies import PolicyRequest
 from licraft.schema.release_own_seats import ReleaseRequest
+from licraft.server.checkout.eligibility.client_origin import act_from_address
 
 BEAT_S = 4.0
 EXPIRY_S = TTL_S * (1 + DRIFT) + 0.5
@@ -43,10 +46,11 @@ class Ending:
     def __init__(self, pool, code):
         self.pool, self.code = pool, code
 
-    async def start(self, share="", **request):
+    async def start(self, share="", seats=1, **request):
         pool = self.pool
         options = {"options": {"share": share}} if share else {}
-        await named_users.install(pool, named_users.sign(pool, count=1, named_users=3, **options))
+        code = named_users.sign(pool, count=seats, named_users=3, **options)
+        await named_users.install(pool, code)
         await self._admin().change_handlers.install_policy(
             PolicyRequest(POLICY + RULES.get(self.code, ""))
         )
@@ -197,3 +201,45 @@ async def test_an_administrator_can_free_the_seat_at_once():
         await ann.lose()
         await pool.server("alpha").admin.change_handlers.revoke_checkout(ann.seat.id)
         assert await ann.next_grant_s() < BEAT_S + 1.0
+
+
+@pytest.mark.parametrize("code", ["idle", "time_limit", "released"])
+async def test_an_unconfirmed_end_does_not_end_a_new_checkout_with_the_same_id(code):
+    async with make_failover_pool() as pool:
+        ann = await Ending(pool, code).start(seats=3)
+        await ann.lose()
+        await pool.server("alpha").admin.change_handlers.install_policy(PolicyRequest("number: 2"))
+        await pool.advance(0.5)
+        status, again = await pool.checkout("beta", ann.request)
+        assert status == 201
+        while in_use(pool, "gamma"):
+            await pool.advance(BEAT_S)
+            assert (await heartbeat_and_confirm(pool, "beta", again.token)).ttl
+        await pool.advance(1.0)
+        pool.crash("beta")
+        await wait_until_marked_down(pool, "beta")
+        await pool.advance(0.1)
+        assert (await heartbeat_and_confirm(pool, "alpha", again.token)).status == "adopted"
+
+
+@pytest.mark.parametrize("server", ["gamma", "beta"], ids=["expired", "reclaimed"])
+@pytest.mark.parametrize("confirms_from", ["192.0.2.1", "192.0.2.2", None])
+async def test_new_seats_whose_proof_cannot_be_counted_wait_for_the_holder(server, confirms_from):
+    async with make_failover_pool() as pool:
+        site = Site(pool)
+        await site.install(site.code(1), site.code(2, CUSTOMER))
+        with act_from_address("192.0.2.1"):
+            ann = await site.start("gamma")
+        if server != "gamma":
+            pool.crash("gamma")
+        await pool.advance(3 * TTL_S)
+        assert (await site.start("alpha")).code
+        ann.at = server
+        await ann.heartbeat()
+        result = await heartbeat_and_confirm(pool, server, ann.seat.token)
+        assert (result.status, result.code, in_use(pool, server)) == ("lost", "no_seats", 1)
+        if confirms_from:
+            with act_from_address(confirms_from):
+                await ann.stop()
+        await pool.advance(0.5 if confirms_from else EXPIRY_S)
+        assert in_use(pool, server) == 0

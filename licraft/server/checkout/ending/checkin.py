@@ -154,10 +154,20 @@ class CheckinProcessor:
                 self._grants.tombstones.mark_permanently_ended(
                     fields.id, fields.client
                 )  # Even if its server is down.
+        if commit and (copies := [t for t, f in remote_checkouts.items() if self._has_copy(f)]):
+            self._context.tasks.start(self._commit_checkins(copies))
         ended: set[str] = set()
         forwarding = self.forward_in_background(remote_checkouts, ended, commit=commit)
         await asyncio.wait([forwarding], timeout=within_s)
         return set(ended)
+
+    def _has_copy(self, fields: TokenFields) -> bool:
+        """Return whether a token names another server, but its client has seats here too.
+
+        The client may have missed the token of its reacquired seats, or have repeated its request.
+        """
+        is_elsewhere = locate_checkout(self._state, fields) != self._context.name
+        return is_elsewhere and self._seat_modes.sharing.find_by_old_token(fields) is not None
 
     def forward_in_background(
         self, remote_checkouts: Mapping[str, TokenFields], ended: set[str], *, commit: bool = False

@@ -12,7 +12,7 @@ import msgspec
 
 from licraft.core.seats.ledger import LedgerCheckout
 from licraft.errors import PeerUnreachable
-from licraft.schema.events import LINGERING, EventKind
+from licraft.schema.events import LINGERING, EventKind, PoolEvent
 from licraft.server.checkout.modes.sharing import SharedSeatManager
 from licraft.server.consensus.rpc import EMPTY, TEXT, Rpc, msgpack_codec
 from licraft.server.context import ServerContext
@@ -58,6 +58,8 @@ class PendingReleases:
         self._sharing = sharing
         self.pending: dict[str, float] = {}
         """The time until which each release stays pending, by checkout id."""
+        self._new_grants: dict[str, PoolEvent] = {}
+        """The latest grant that has reused the ID of a pending release."""
         context.peers.register(RELEASE_RPC, lambda _, release: self._record_release(release))
         context.peers.register(SEVERAL_USERS_RPC, lambda _, id: sharing.has_several_users(id))
         events.listeners.append(self._on_event)
@@ -110,6 +112,7 @@ class PendingReleases:
             self._prevent_seat_reuse(id)
             if self._context.now() >= until_s:
                 del self.pending[id]
+                self._new_grants.pop(id, None)
 
     async def _send_until_acknowledged(self, server: str, release: _ReleasedCheckout) -> None:
         while release.id in self.pending and server in self._context.state.servers:
@@ -149,13 +152,18 @@ class PendingReleases:
         """When a checkout that its user released remotely expires, mark it as ended for good.
 
         Without this mark, the application that held the checkout could present its old token and
-        get new seats, as it may after a server failure.
+        get new seats, as it may after a server failure. If it has since used the ID at another
+        server, the mark would keep that new checkout from failing over.
         """
-        if (
-            stored_event.event.kind is EventKind.EXPIRED
-            and stored_event.event.checkout in self.pending
-        ):
-            self._grants.tombstones.mark_permanently_ended(stored_event.event.checkout)
+        event = stored_event.event
+        if event.checkout not in self.pending:
+            return
+        if event.kind is EventKind.GRANTED:
+            self._new_grants[event.checkout] = event
+        elif event.kind is EventKind.EXPIRED:
+            new = self._new_grants.get(event.checkout)
+            if new is None or new.server == event.server or new.client != event.client:
+                self._grants.tombstones.mark_permanently_ended(event.checkout)
 
 
 def _tombstone_key(id: str, granted_at_s: float) -> str:

@@ -63,7 +63,7 @@ class SeatModes:
         self._server = server
         self._grants = grants
         self.revoker = revoker
-        self.ends = PendingEnds(grants, rosters)
+        self.ends = PendingEnds(server, grants, rosters)
         self.offers = offers = OfferDirectory(
             server, context.replicated, grants.wait_queue.reevaluate_seat_groups
         )
