@@ -12,6 +12,7 @@ import struct
 import subprocess
 import sys
 import time
+import urllib.error
 import urllib.request
 from contextlib import ExitStack, contextmanager, suppress
 from itertools import count
@@ -122,8 +123,12 @@ class Pool(ExitStack):
         headers = {"Authorization": f"Bearer {self.token}", "Content-Type": "application/json"}
         data = json.dumps(body).encode() if body else body
         request = urllib.request.Request(self.urls[name] + path, data, headers)
-        with urllib.request.urlopen(request, timeout=30, context=self.tls) as response:
-            return json.loads(response.read() or "null")
+        try:
+            with urllib.request.urlopen(request, timeout=30, context=self.tls) as response:
+                return json.loads(response.read() or "null")
+        except urllib.error.HTTPError as error:
+            error.close()  # It is also the open response.
+            raise
 
     def run(self, *words, status=0):
         done = self.machine.run(self.machine.licraft, *words, status=status)
