@@ -19,7 +19,6 @@ from licraft.schema.checkouts import (
     HeartbeatResult,
 )
 from licraft.schema.problems import Problem
-from licraft.server.checkout.eligibility.policy_evaluator import CLIENT_ADDRESS
 from licraft.server.checkout.ending.checkin import ENDED, MOVES, CheckinProcessor
 from licraft.server.checkout.ending.duplicates import DuplicateRemover
 from licraft.server.checkout.ending.site_excess import ExcessTerminator
@@ -37,7 +36,6 @@ from licraft.server.seats.checkout_ownership import locate_checkout
 from licraft.server.seats.grants import GrantManager
 from licraft.server.seats.heartbeat_entries import HeartbeatEntry
 from licraft.server.seats.token_fields import TokenFields
-from licraft.server.seats.tokens import is_from_other_address
 
 log = logging.getLogger(__name__)
 
@@ -220,7 +218,7 @@ class HeartbeatCheckinHandler:
     def checkin(self, request: CheckinRequest) -> CheckinResult | Awaitable[CheckinResult]:
         """Check in checkouts, forwarding those that other servers own.
 
-        A checkin is committed if the request says so, or does not come from the holder's address.
+        Only the request says whether to commit them. Behind a proxy, its address proves nothing.
         """
         if request.keep and self.state.is_formed:
             self._duplicates.report(request.keep, request.abandoned or [])
@@ -229,11 +227,10 @@ class HeartbeatCheckinHandler:
         elsewhere: dict[str, TokenFields] = {}
         grants = self._grants
         ledger = self._grants.ledger
-        address = CLIENT_ADDRESS.get()
         commit = request.commit is True
         for token in request.tokens:
             checkout = ledger.find_by_token(token)
-            if checkout is not None and not (commit or is_from_other_address(token, address)):
+            if checkout is not None and not commit:
                 if self._seat_modes.has_plain_checkin(checkout):
                     grants.checkin(checkout.id)
                 else:
@@ -244,7 +241,6 @@ class HeartbeatCheckinHandler:
             if fields is None:
                 unknown.append("")
                 continue
-            commit = commit or is_from_other_address(token, address)
             if commit:
                 elsewhere[token] = fields
                 continue
@@ -262,9 +258,7 @@ class HeartbeatCheckinHandler:
         if is_claimed:
             self._quota_claimer.release_stale_claims(released)
         if elsewhere:
-            within_s = _COMMIT_TIMEOUT_S if request.commit is True else _FORWARD_TIMEOUT_S
-            response = CheckinAnswer(released, unknown)
-            return self._forward_checkins(elsewhere, response, within_s, commit)
+            return self._forward_checkins(elsewhere, CheckinAnswer(released, unknown), commit)
         has_products = is_claimed and self._replicated.state.quotas.products
         if has_products and self._quota_claimer.is_releasing_product(released):
             return self._answer_when_released(CheckinAnswer(released, unknown))
@@ -284,16 +278,13 @@ class HeartbeatCheckinHandler:
         return 200, response
 
     async def _forward_checkins(
-        self,
-        elsewhere: dict[str, TokenFields],
-        response: CheckinAnswer,
-        within_s: float,
-        commit: bool,
+        self, elsewhere: dict[str, TokenFields], response: CheckinAnswer, commit: bool
     ) -> CheckinResult:
         """Forward checkins to their servers, and add them to `response`.
 
         Any that are not confirmed in time are reported as `unknown`.
         """
+        within_s = _COMMIT_TIMEOUT_S if commit else _FORWARD_TIMEOUT_S
         ended = await self._checkin_processor.check_in_remotely(elsewhere, within_s, commit=commit)
         for token, fields in elsewhere.items():
             (response.released if token in ended else response.unknown).append(fields.id)

@@ -53,12 +53,10 @@ async def lose_ledger(pool):
 
 @pytest.mark.parametrize("fail", [crash, cut_power_of_all_servers, lose_ledger])
 @pytest.mark.parametrize("server", ["gamma", "alpha"])
-@pytest.mark.parametrize("how", [{"commit": True}, {"address": OTHER}])
-async def test_the_checkout_does_not_come_back_if_its_server_fails(how, server, fail):
+async def test_the_checkout_does_not_come_back_if_its_server_fails(server, fail):
     async with make_failover_pool() as pool:
-        with act_from_address(HOLDER):
-            old = await fill(pool)
-        assert await check_in(pool, server, old, **how) == [old.id]
+        old = await fill(pool)
+        assert await check_in(pool, server, old, commit=True) == [old.id]
         new = await take(pool, BOB)
         await assert_only_new_holder_is_renewed(pool, await fail(pool), old, new)
 
@@ -91,11 +89,12 @@ async def test_one_client_of_a_shared_seat_stays_out_and_the_other_keeps_the_sea
 
 
 @pytest.mark.parametrize("server", ["gamma", "alpha"])
-async def test_the_holders_own_checkin_commits_nothing(server):
+@pytest.mark.parametrize("address", [HOLDER, OTHER])
+async def test_an_ordinary_checkin_commits_nothing_even_through_another_proxy(server, address):
     async with make_failover_pool() as pool:
         with act_from_address(HOLDER):
             old = await fill(pool)
-        assert await check_in(pool, server, old) == [old.id]
+        assert await check_in(pool, server, old, address) == [old.id]
         await pool.advance(0.5)
         assert not pool.server("gamma").state.servers["gamma"].moved_checkouts
 
@@ -161,15 +160,13 @@ async def test_the_seats_are_freed_in_a_pool_of_the_previous_state_version(monke
 
 
 @pytest.mark.parametrize("is_cut_off", [False, True])
-@pytest.mark.parametrize("how", [{"commit": True}, {"address": OTHER}])
-async def test_a_site_commits_the_checkin_without_its_parent(how, is_cut_off):
+async def test_a_site_commits_the_checkin_without_its_parent(is_cut_off):
     async with Company({"cad": 1}, servers=1) as company:
         site = await company.add_site(servers=3)
-        with act_from_address(HOLDER):
-            old = await ask(site, server="gamma", wait=10.0)
+        old = await ask(site, server="gamma", wait=10.0)
         await site.advance(1.0)
         site.parent_link.is_cut = is_cut_off
-        assert await check_in(site, "gamma", old, **how) == [old.id]
+        assert await check_in(site, "gamma", old, commit=True) == [old.id]
         new = await ask(site, user="bob", server="gamma")
         for name in site.names:  # Only the Raft log may know of the checkin.
             site.server(name).grants.tombstones._current.clear()

@@ -23,7 +23,6 @@ from licraft.server.seats.tokens import (
     MAX_NAME_BYTES,
     TokenIssuer,
     fits_in_token,
-    is_from_other_address,
 )
 
 
@@ -103,15 +102,3 @@ def test_an_admitted_request_fits_in_a_token_with_all_that_servers_can_add(names
     fields = issuer.verify(convert(token, Token))
     assert (fields.project, fields.display, fields.address) == (project, display, ADDRESS)
     assert is_product or not version or fields.needs == version
-
-
-ADDRESSES = st.sampled_from(["", "10.0.0.11", "110.0.0.11", "10.0.0.1", "::1", "3::1", ADDRESS])
-
-
-@given(ADDRESSES, ADDRESSES, st.text(max_size=3), st.sampled_from(["", SIGNER]))
-@example("110.0.0.11", "10.0.0.11", "", "")
-def test_a_token_tells_whether_it_was_requested_from_another_address(own, other, id, signer):
-    details = TokenDetails(address=own, signer=signer)
-    token = TokenIssuer(b"secret").issue(id, "cad", 1, "alpha", 1, NOBODY, details)
-    assert not is_from_other_address(token, own)
-    assert is_from_other_address(token, other) == bool(own and other and own != other)
