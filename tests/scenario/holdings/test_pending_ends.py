@@ -18,11 +18,10 @@ from support.virtual.reused_seats import ANN, BOB
 from support.virtual.scenario_helpers import heartbeat_and_confirm, report_idle_times
 
 from licraft.schema.bookings import BookingRequest
-from licraft.schema.checkouts import CheckoutRequest, ClientInfo
+from licraft.schema.checkouts import CheckinRequest, CheckoutRequest, ClientInfo
 from licraft.schema.events import EventKind
 from licraft.schema.policies import PolicyRequest
 from licraft.schema.release_own_seats import ReleaseRequest
-from licraft.server.checkout.eligibility.client_origin import act_from_address
 
 BEAT_S = 4.0
 EXPIRY_S = TTL_S * (1 + DRIFT) + 0.5
@@ -223,13 +222,12 @@ async def test_an_unconfirmed_end_does_not_end_a_new_checkout_with_the_same_id(c
 
 
 @pytest.mark.parametrize("server", ["gamma", "beta"], ids=["expired", "reclaimed"])
-@pytest.mark.parametrize("confirms_from", ["192.0.2.1", "192.0.2.2", None])
-async def test_new_seats_whose_proof_cannot_be_counted_wait_for_the_holder(server, confirms_from):
+@pytest.mark.parametrize("checkin", [{}, {"commit": True}, None])
+async def test_new_seats_whose_proof_cannot_be_counted_wait_for_the_holder(server, checkin):
     async with make_failover_pool() as pool:
         site = Site(pool)
         await site.install(site.code(1), site.code(2, CUSTOMER))
-        with act_from_address("192.0.2.1"):
-            ann = await site.start("gamma")
+        ann = await site.start("gamma")
         if server != "gamma":
             pool.crash("gamma")
         await pool.advance(3 * TTL_S)
@@ -238,8 +236,9 @@ async def test_new_seats_whose_proof_cannot_be_counted_wait_for_the_holder(serve
         await ann.heartbeat()
         result = await heartbeat_and_confirm(pool, server, ann.seat.token)
         assert (result.status, result.code, in_use(pool, server)) == ("lost", "no_seats", 1)
-        if confirms_from:
-            with act_from_address(confirms_from):
-                await ann.stop()
-        await pool.advance(0.5 if confirms_from else EXPIRY_S)
+        if checkin is not None:
+            response = pool.server(server).checkin(CheckinRequest([ann.seat.token], **checkin))
+            _, answer = response if isinstance(response, tuple) else await response
+            assert answer.released == [ann.seat.id]
+        await pool.advance(EXPIRY_S if checkin is None else 0.5)
         assert in_use(pool, server) == 0
