@@ -239,6 +239,7 @@ async def test_new_seats_whose_proof_cannot_be_counted_wait_for_the_holder(serve
         if checkin is not None:
             response = pool.server(server).checkin(CheckinRequest([ann.seat.token], **checkin))
             _, answer = response if isinstance(response, tuple) else await response
-            assert answer.released == [ann.seat.id]
+            is_unfenced = checkin and server != "gamma"  # Only the token's server can confirm that.
+            assert (answer.unknown if is_unfenced else answer.released) == [ann.seat.id]
         await pool.advance(EXPIRY_S if checkin is None else 0.5)
         assert in_use(pool, server) == 0
