@@ -5,13 +5,18 @@ deterministically. The loop has no threads and no network: executor jobs run inl
 never become ready.
 """
 
+from __future__ import annotations
+
 import asyncio
 import heapq
 from collections import deque
 from collections.abc import Callable, Coroutine
 from concurrent.futures import Executor
 from contextvars import Context, copy_context
-from typing import Any
+from typing import Any, TypeVar, TypeVarTuple, Unpack
+
+T = TypeVar("T")
+Ts = TypeVarTuple("Ts")
 
 
 class Call(asyncio.TimerHandle):
@@ -70,9 +75,9 @@ class VirtualLoop(asyncio.SelectorEventLoop):
         self.now_s += self.look_s
         return self.now_s
 
-    def call_soon[*Ts](
+    def call_soon(
         self,
-        callback: Callable[[*Ts], object],
+        callback: Callable[[Unpack[Ts]], object],
         *args: *Ts,
         context: Context | None = None,
     ) -> Call:
@@ -81,20 +86,20 @@ class VirtualLoop(asyncio.SelectorEventLoop):
         self._ready.append(call)
         return call
 
-    def call_later[*Ts](
+    def call_later(
         self,
         delay: float,
-        callback: Callable[[*Ts], object],
+        callback: Callable[[Unpack[Ts]], object],
         *args: *Ts,
         context: Context | None = None,
     ) -> Call:
         """Schedule a callback after `delay` virtual seconds."""
         return self.call_at(self.now_s + delay, callback, *args, context=context)
 
-    def call_at[*Ts](
+    def call_at(
         self,
         when: float,
-        callback: Callable[[*Ts], object],
+        callback: Callable[[Unpack[Ts]], object],
         *args: *Ts,
         context: Context | None = None,
     ) -> Call:
@@ -145,10 +150,10 @@ class VirtualLoop(asyncio.SelectorEventLoop):
         schedule()
         return done
 
-    def run_in_executor[T, *Ts](
+    def run_in_executor(
         self,
         executor: Executor | None,
-        func: Callable[[*Ts], T],
+        func: Callable[[Unpack[Ts]], T],
         *args: *Ts,
     ) -> asyncio.Future[T]:
         """Run `func` inline, because a thread would take real time and be nondeterministic."""
@@ -196,7 +201,7 @@ class VirtualLoop(asyncio.SelectorEventLoop):
                 return
 
 
-def run_virtual[T](main: Coroutine[Any, Any, T]) -> T:
+def run_virtual(main: Coroutine[Any, Any, T]) -> T:
     """Run a coroutine like `asyncio.run`, but in virtual time.
 
     An exception in a callback, or in a task that is never awaited, is raised at the end of the run

@@ -3,12 +3,14 @@
 import asyncio
 import time
 from collections.abc import Callable
-from typing import Literal
+from typing import Literal, TypeVar
+
+T = TypeVar("T")
 
 TIMEOUT_S = 30.0
 
 
-def wait_for[T](
+def wait_for(
     condition: Callable[[], T | Literal[False]],
     within_s: float = TIMEOUT_S,
     what: str = "the condition is true",

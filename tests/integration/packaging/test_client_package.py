@@ -31,6 +31,17 @@ OLD_FRAMEWORKS = [
 ]
 """Framework versions that a vendor's application may pin, older than any that licraft needs."""
 
+SERVERLESS_TESTS = {
+    "client/checkouts": "arguments booking client_checkouts holder identity",
+    "client/connections": "connecting connection_errors event_reader hedging responses servers "
+    "transport",
+    "client/heartbeats": "heartbeat_results heartbeat_timing held_seats steady_clock validity",
+    "client/interruptions": "callback_dispatcher",
+    "client/offline": "offline_races restored_offline_seats returning_offline",
+    "testing": "fake_client",
+}
+"""The unit tests of the client and its fake that do not import the server, by directory."""
+
 FAILOVER_SCRIPT = """
 import sys, time
 from licraft.client import Client
@@ -137,6 +148,22 @@ def test_the_oldest_python_keeps_a_seat_beside_old_frameworks(
     with subprocess.Popen(command, cwd=tmp_path, stdout=subprocess.PIPE, text=True) as program:
         pool.kill(program.stdout.readline().strip())
         assert program.communicate(timeout=30)[0].strip() == "True"
+
+
+def test_the_unit_tests_pass_on_the_oldest_python(oldest_python, tmp_path):
+    environment = Environment(tmp_path / "venv", oldest_python)
+    packages = "cryptography", "h11", "hypothesis", "msgspec", "pytest"
+    environment.pip("install", "--no-compile", "-c", ROOT / ".ci/constraints.txt", *packages)
+    (site,) = environment.place.glob("lib/*/site-packages")
+    (site / "source.pth").write_text(f"{ROOT}\n{ROOT / 'tests'}\n")
+    modules = [
+        ROOT / f"tests/unit/{directory}/test_{name}.py"
+        for directory, names in SERVERLESS_TESTS.items()
+        for name in names.split()
+    ]
+    options = "-q", "-c", os.devnull, "--rootdir", tmp_path, "--noconftest"
+    command = "-m", "pytest", "-p", "support.runner.client_only", *options, *modules
+    assert " passed" in run(environment.place / "bin/python", *command, cwd=tmp_path)
 
 
 @pytest.mark.soak
