@@ -215,10 +215,12 @@ def test_a_pip_installation_renews_its_certificate_and_restores(machines, vendor
     source = shutil.copytree(
         ROOT, tmp_path / "source", ignore=shutil.ignore_patterns(".*", "build")
     )
-    subprocess.run(["/usr/bin/python3", "-m", "venv", venv], check=True)
+    python = Path(sys.base_prefix).resolve()  # The guest's own is too old.
+    subprocess.run([python / "bin/python3", "-m", "venv", venv], check=True)
     pip = [venv / "bin/pip", "install", "-q", "-c", ROOT / ".ci/constraints.txt", source]
     subprocess.run(pip, env=os.environ | {"LICRAFT_COMPILE": "0"}, check=True)
     office.wait_for_boot()
+    office.run("sudo tar xP", subprocess.check_output(["tar", "cP", python]))
     office.run("tar x", subprocess.check_output(["tar", "-C", tmp_path, "-c", "venv"]))
     office.run(f"grep -rlF {venv} venv/bin | xargs sed -i 's|{venv}|/home/admin/venv|'")
     office.upload(vendor.key)
