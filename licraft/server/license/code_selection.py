@@ -216,6 +216,7 @@ class CodeSelector:
             ((key, group.seats) for key, group in licensed.items()),
             ((key, group.seats) for key, group in offered.items() if provable),
             self._list_foreign_seats(feature, provable) if provable and is_current else (),
+            self._replicated.state.editions,
         )
         keys = demand.eligible
         proved = demand.provable

@@ -118,3 +118,22 @@ async def test_an_ended_checkout_that_needed_a_claim_does_not_come_back(trusts, 
         await customer.take_seat()
         result = await customer.renew(await fail(customer), ended)
         assert result.status not in ("adopted", "renewed")
+
+
+@pytest.mark.parametrize("proofs", [(True, False), (False, True)])
+async def test_a_superseded_code_adds_no_seats_to_its_upgraded_edition(proofs):
+    async with make_failover_pool() as pool:
+        new_key = Customer(pool, "").new_key
+        pro = {"count": 1, "options": {"edition": "pro"}}
+        await install(
+            pool,
+            sign(pool, id="old", version="1", **pro),
+            sign(pool, new_key, version="2", replaces=["old"], **pro),
+            sign(pool, new_key, version="2", count=5, options={"edition": "basic"}),
+        )
+        statuses = []
+        for has_proof in proofs:
+            nonce = f"4.1.{pool.key.public.fingerprint}" if has_proof else None
+            request = request_for("ann", nonce=nonce, options=["edition=pro"], wait=1.0)
+            statuses.append((await pool.checkout("gamma", request))[0])
+        assert statuses == [201, 409]

@@ -241,6 +241,7 @@ async def test_users_ask_for_and_release_seats_by_either_name(name):
         await pool.advance(0.5)
         (result,) = await pool.heartbeat("beta", seat.token)
         assert (result.status, result.code) == ("lost", "released")
+        await pool.checkin("beta", seat.token)
         await pool.advance(1.0)
         assert breakdown(pool, "gamma") == {"mesh": (0, 0)}
 
