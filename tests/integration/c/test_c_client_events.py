@@ -258,7 +258,7 @@ def test_several_features_are_held_and_lost_together(pool, claims):
     server.always[BEAT] = Reply(200, answer)
     assert program.until(ENDED)[-1] == ENDED
     assert program.held().text == "the seat of sim was lost: an administrator revoked the checkout"
-    wait_for(lambda: checked_in_tokens(server) == {f"{ids[0]}|alpha|1"})
+    wait_for(lambda: checked_in_tokens(server) == {f"{id}|alpha|1" for id in ids[:2]})
 
 
 @servers(3)
