@@ -24,7 +24,10 @@ FOUND = {
     "two sites": [1067],
 }
 """Seeds that exposed an excess which no other test of the gate shows."""
-FOUND_IN_ROTATIONS = {"shared": [20270108007], "one server": [20270208052, 20270209051]}
+FOUND_IN_ROTATIONS = {
+    "shared": [20270108007, 20270308508],
+    "one server": [20270208052, 20270209051],
+}
 EVERY = 50
 
 _list_combinations = CombinationRoom.list_combinations

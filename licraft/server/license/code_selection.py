@@ -164,6 +164,14 @@ class CodeSelector:
         self._latest = request, selection
         return selection
 
+    def list_required_options(self, feature: str, code_filter: CodeFilter) -> tuple[str, ...]:
+        """Return the options that a client needs. One that already runs keeps its edition."""
+        groups = self.select(feature, code_filter).groups if code_filter.succeeds else ()
+        if not groups:
+            return code_filter.options
+        first, *others = (edition_of(group.code.program_options) for group in groups)
+        return tuple(option for option in first if all(option in each for each in others))
+
     def _drop_outdated_selections(self) -> None:
         license_manager = self._license_manager
         source = (

@@ -202,7 +202,7 @@ class SharedSeatManager:
             client,
             (who.project or "", who.display or "", request.version or None),
             names,
-            options=code_filter.options,
+            options=self._code_selector.list_required_options(feature, code_filter),
             vendors=code_filter.vendors,
             product=request.product_name,
             mark=mark_of(options.lost) if options.lost else self._new_mark(request.id),
