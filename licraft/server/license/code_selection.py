@@ -169,8 +169,12 @@ class CodeSelector:
         groups = self.select(feature, code_filter).groups if code_filter.succeeds else ()
         if not groups:
             return code_filter.options
-        first, *others = (edition_of(group.code.program_options) for group in groups)
-        return tuple(option for option in first if all(option in each for each in others))
+        first, *others = (group.code.program_options for group in groups)
+        return tuple(
+            f"{name}={text}"
+            for name, text in first.items()
+            if name not in SERVER_OPTIONS and all(each.get(name) == text for each in others)
+        )
 
     def _drop_outdated_selections(self) -> None:
         license_manager = self._license_manager

@@ -303,3 +303,18 @@ async def test_reacquired_seats_are_admitted_and_counted_by_one_address(first, l
         with act_from_address(OFFICE):
             status, _ = await pool.checkout("alpha", CheckoutRequest("cad", client=BOB))
         assert (status == 201) != is_in_office
+
+
+async def test_sharers_reacquire_one_seat_of_their_own_edition():
+    async with make_failover_pool() as pool:
+        shared = (sign(pool, count=1, options=each | {"share": "user"}) for each in (PRO, BASIC))
+        await install(pool, *shared)
+        seats = []
+        for number, edition in enumerate(["pro", "basic", "basic"]):
+            client = ClientInfo(f"c{number}", "ann", "ws1")
+            request = CheckoutRequest("cad", client=client, options=[f"edition={edition}"], wait=2)
+            seats.append((await pool.checkout("gamma", request))[1])
+        await pool.advance(TTL_S + 2)
+        pro, *basic = [await heartbeat_and_confirm(pool, "gamma", each.token) for each in seats]
+        assert {each.status for each in (pro, *basic)} == {"converted"}
+        assert pro.id != basic[0].id == basic[1].id
