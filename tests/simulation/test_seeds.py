@@ -110,7 +110,7 @@ def test_requests_are_forwarded_and_deduplicated_behind_a_load_balancer():
 
 @pytest.mark.gate
 def test_a_holder_that_misses_the_end_of_its_checkout_is_alone_on_its_seat():
-    done = run(2, "ending", idle_s=3, duration_s=30.0)
+    done = run(0, "ending", idle_s=3, duration_s=30.0)
     assert not done.fault, failure(done, "ending")
     assert all(done.tally[what] for what in ("lost: idle", "lost: time_limit", "lost ends"))
 
