@@ -119,7 +119,8 @@ def test_the_go_module_keeps_its_path_until_it_is_published(builder):
         assert local.extractfile("licraft-go/go.mod").readline() == b"module licraft\n"
         assert local.extractfile("licraft-go/licraft.dll").read() == b"win-x64"
     module = builder.build("go", for_upload=True)
-    assert (module / "go.mod").read_text().startswith(f"module {SETTINGS['go_module']}\n")
+    path = f"{SETTINGS['go_module']}/v2"  # From version 2 on, Go requires the major version.
+    assert (module / "go.mod").read_text().startswith(f"module {path}\n")
     linked = re.findall(r"\$\{SRCDIR\}/(\S+)", (module / "licraft.go").read_text())
     assert {*linked} == {file.name for file in module.iterdir() if file.suffix in (".a", ".dll")}
 
