@@ -166,7 +166,8 @@ class CodeSelector:
 
     def list_required_options(self, feature: str, code_filter: CodeFilter) -> tuple[str, ...]:
         """Return the options that a client needs. One that already runs keeps its edition."""
-        groups = self.select(feature, code_filter).groups if code_filter.succeeds else ()
+        old = code_filter.succeeds  # Its edition may have lost its version, so that is left out.
+        groups = self.select(feature, CodeFilter(succeeds=old)).groups if old else ()
         if not groups:
             return code_filter.options
         first, *others = (group.code.program_options for group in groups)
