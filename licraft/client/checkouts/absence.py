@@ -23,7 +23,7 @@ RECONNECT_S = 62.0
 """A machine may need a minute for its network after it wakes. That includes a try at its end."""
 
 IS_RECONNECTING: ContextVar[Callable[[], bool]] = ContextVar("licraft_reconnecting", default=bool)
-"""Tells whether the current checkout must retry unreachable servers although its wait is over."""
+"""Returns whether the current checkout must retry unreachable servers after its wait has ended."""
 
 _ALWAYS_SLEEP_S = 30.0 if sys.platform == "win32" else math.inf
 """A longer pause counts as a sleep, because no clock of Windows stops in every kind of sleep."""

@@ -16,8 +16,8 @@ grant (see `orphaned_grants`).
 
 Retries. The first round tries every server once. After that, while wait time remains, the client
 tries one server per round. The delay starts at 0.4 to 0.6 s and grows to 2.6 to 4.4 s, or roughly
-follows the retry delay that the servers request. A seat that is reacquired after a sleep goes on
-without wait time, with rounds of all servers, until a minute is over (see `absence`).
+follows the retry delay that the servers request. A seat that is reacquired after a sleep continues
+without wait time, with rounds of all servers, for up to a minute (see `absence`).
 
 Queuing. A request waits in a server's queue for `SLICE_S` and is then sent again, because proxies
 and firewalls close connections that are idle for a minute. The request reports how long it has

@@ -258,7 +258,7 @@ class HeldCheckout:
         self.expires_in_days = count_days_left(last_day, utc_now().date()) if last_day else None
 
     def mark_checked_in(self) -> bool:
-        """Record that the holder checked in, and return whether its server must be told."""
+        """Record that the holder checked in, and return whether its server must be notified."""
         if self.is_loss_unconfirmed:
             self.is_loss_unconfirmed = False
             return True
