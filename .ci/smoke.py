@@ -262,7 +262,7 @@ def read_service_state() -> int:
 
 def check_daily_task() -> None:
     """Have the Task Scheduler make a backup, and read it."""
-    from licraft.cli.pool.backup_contents import read_backup
+    from licraft.cli.backup.contents import read_backup
 
     log = windows_layout.DAILY_LOG
     before = {*windows_layout.BACKUP_DIR.glob("*.tgz")}

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, NoReturn
 import click
 
 from licraft import __version__
-from licraft.cli.backup_reminder import remind_to_back_up
+from licraft.cli.backup.reminder import remind_to_back_up
 from licraft.cli.common.parameters.repeated_options import check_command_line
 from licraft.cli.common.terminal.errors import OK, CommandError, exit_with_error
 from licraft.cli.common.terminal.help_text import prepare_help

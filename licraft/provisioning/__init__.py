@@ -1,6 +1,5 @@
-"""Management of a pool's files: configurations, certificates, tokens and backups.
+"""Management of a pool's files: configurations, certificates and tokens.
 
 `pool_files` generates the files of a new pool or server, using `certificate_authority` and
 `systemd_unit`. `pool_directory` reads them back, and `certificate_renewal` renews the certificates.
-`directory_backup` and `backup_archive` back up and restore the pool directory.
 """

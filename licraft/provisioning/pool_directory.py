@@ -21,6 +21,7 @@ SSH_LOGIN_FILE = "ssh.txt"
 """The file in the pool directory that stores the SSH login for the servers' machines."""
 SETUP_RECORD_FILE = "setup.json"
 """The file that marks a pool directory as created by `licraft setup`."""
+POOL_SECRET_FILE = "pool.secret"
 REMOVED_DIR = "removed"
 ROLES = ("client", "admin")
 

@@ -125,8 +125,8 @@ def test_only_reports_load_numpy():
         "server.license_server",
         "api.server",
         "cli.run",
-        "cli.pool.save",
-        "cli.pool.restore",
+        "cli.backup.save",
+        "cli.backup.restore",
     )
     code = f"import sys, {', '.join(f'licraft.{name}' for name in modules)}; print(*sys.modules)"
     assert "numpy" not in subprocess.check_output([sys.executable, "-c", code], text=True).split()

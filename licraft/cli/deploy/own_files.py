@@ -21,9 +21,8 @@ import click
 from licraft.cli.common.terminal.output import join_names, print_message, sanitize_for_terminal
 from licraft.cli.deploy.release import parse_checksums
 from licraft.provisioning.archive import CHECKSUM_FILE, VENDOR_KEY_DIR
-from licraft.provisioning.directory_backup import POOL_SECRET_FILE
 from licraft.provisioning.formed_marker import build_marker
-from licraft.provisioning.pool_directory import ConfiguredServer
+from licraft.provisioning.pool_directory import POOL_SECRET_FILE, ConfiguredServer
 from licraft.util.atomic_files import TEMPORARY_SUFFIX, write_atomically
 
 ASIDE_INFIX = ".before-"

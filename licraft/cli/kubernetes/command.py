@@ -69,9 +69,9 @@ def run_pod(
         --config node.yaml --desired desired.json --write-config /run/licraft/server.yaml
     """
     # The hook's command does not need the server, which is slow to import.
+    from licraft.cli.backup.directory import POD_MARKER_FILE
     from licraft.cli.kubernetes.startup import PodStartup
     from licraft.cli.run import run, start_logging
-    from licraft.provisioning.directory_backup import POD_MARKER_FILE
     from licraft.provisioning.formed_marker import format_marker_name
 
     pods = StatefulSet(pod.rpartition("-")[0], domain)

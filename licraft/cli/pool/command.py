@@ -2,10 +2,10 @@
 
 import click
 
+from licraft.cli.backup.restore import restore
+from licraft.cli.backup.save import save
 from licraft.cli.pool.allow_empty import allow_empty
 from licraft.cli.pool.connection import connection
-from licraft.cli.pool.restore import restore
-from licraft.cli.pool.save import save
 from licraft.cli.pool.settings import set_pool
 
 

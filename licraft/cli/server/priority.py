@@ -3,7 +3,7 @@
 import click
 from msgspec import UNSET
 
-from licraft.cli.backup_reminder import remind_if_interactive
+from licraft.cli.backup.reminder import remind_if_interactive
 from licraft.cli.common.parameters.options import PoolOptions, with_pool_options
 from licraft.cli.common.terminal.output import sanitize_for_terminal
 from licraft.errors import InvalidRequest

@@ -8,16 +8,17 @@ from pathlib import Path
 import click
 from msgspec import UNSET
 
+from licraft.cli.backup.contents import public_pool_keys, read_backup
+from licraft.cli.backup.directory import back_up_directory
+from licraft.cli.backup.retention import TIME_FORMAT, BackupSpace, is_superseded, list_backups
+from licraft.cli.backup.save import save
 from licraft.cli.common.terminal.errors import CommandError
 from licraft.cli.common.terminal.messages import is_stderr_terminal, print_message
 from licraft.cli.deploy.deployment import Deployment
 from licraft.cli.deploy.managed_pool import ManagedPool
 from licraft.cli.deploy.own_files import delete_files
-from licraft.cli.pool.backup_contents import public_pool_keys, read_backup
-from licraft.cli.pool.save import save
 from licraft.cli.pool.settings import set_pool
 from licraft.cli.renew import renew
-from licraft.cli.setup.backup_space import TIME_FORMAT, BackupSpace, is_superseded, list_backups
 from licraft.cli.setup.installed_changes import (
     adopt_edited_files,
     is_installed,
@@ -27,7 +28,6 @@ from licraft.cli.setup.installed_changes import (
 from licraft.cli.setup.layout import SYSTEM_DATA_DIR, Layout, read_own_server, read_record
 from licraft.cli.setup.programs import capture_command, run_command
 from licraft.errors import LicraftError
-from licraft.provisioning.directory_backup import back_up_directory
 from licraft.provisioning.external_certificates import has_external_certificate, read_certificates
 from licraft.provisioning.pool_directory import read_servers
 from licraft.replication.journal import has_stored_log

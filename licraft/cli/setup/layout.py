@@ -15,9 +15,9 @@ from licraft.cli.common.terminal.errors import CommandError
 from licraft.cli.common.terminal.output import print_message
 from licraft.cli.deploy import own_files
 from licraft.provisioning import windows_layout
-from licraft.provisioning.directory_backup import POOL_SECRET_FILE
 from licraft.provisioning.pool_directory import (
     INSTALL_DIR,
+    POOL_SECRET_FILE,
     SETUP_RECORD_FILE,
     ConfiguredServer,
     list_configuration_files,

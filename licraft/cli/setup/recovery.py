@@ -11,14 +11,14 @@ from pathlib import Path
 
 import click
 
+from licraft.cli.backup import cold
+from licraft.cli.backup.restore import restore
+from licraft.cli.backup.verification import BackupChooser, Candidate, read_stopped_server
 from licraft.cli.common.terminal.confirmation import require_confirmation
 from licraft.cli.common.terminal.errors import CommandError
 from licraft.cli.common.terminal.output import join_names, print_message, sanitize_for_terminal
 from licraft.cli.deploy import own_files
 from licraft.cli.deploy.managed_pool import ManagedPool
-from licraft.cli.pool.restore import restore
-from licraft.cli.setup import cold_backup
-from licraft.cli.setup.backup_choice import BackupChooser, Candidate, read_stopped_server
 from licraft.cli.setup.layout import (
     SYSTEM_CONFIG_DIR,
     SYSTEM_DATA_DIR,
@@ -40,9 +40,9 @@ from licraft.core.pool.state import PoolState
 from licraft.core.seats.pool_held_seats import HoldPurpose
 from licraft.errors import LicraftError, SettingsError
 from licraft.provisioning.certificate_renewal import CertificateRenewer
-from licraft.provisioning.directory_backup import POOL_SECRET_FILE
 from licraft.provisioning.external_certificates import read_certificates
 from licraft.provisioning.pool_directory import (
+    POOL_SECRET_FILE,
     SETUP_RECORD_FILE,
     list_configuration_files,
     read_servers,
@@ -102,7 +102,7 @@ def restore_files(
         if backup:
             capture_command(restore, file, "--into", staged, *arguments)
         else:
-            cold_backup.copy_pool_files(file, staged)
+            cold.copy_pool_files(file, staged)
         if layout.is_system and file.stat().st_uid and not arguments:
             distrust_pool_directory(staged, str(file))
         _reset_record(layout, staged, name, str(file) if backup else "")
@@ -116,7 +116,7 @@ def restore_files(
             _set_data_aside(SYSTEM_DATA_DIR)
         if backup is None:
             _set_data_aside(service.locate_data(server))
-            copy_data(file / cold_backup.DATA_DIR, service.locate_data(server))
+            copy_data(file / cold.DATA_DIR, service.locate_data(server))
             write_restore_mark(service.locate_data(server), chosen.time.timestamp(), time.time())
             click.echo(f"restored the pool {server.settings.pool} from the backup of its files")
 
@@ -189,7 +189,7 @@ def _read_old_record(layout: Layout) -> SetupRecord:
 def _find_only_server(chosen: Candidate) -> tuple[str, str]:
     """Return the name and the host of a backup's server."""
     if chosen.backup is None:
-        server = read_own_server(chosen.path / cold_backup.POOL_DIR)
+        server = read_own_server(chosen.path / cold.POOL_DIR)
         return server.name, server.host
     if len(chosen.backup.state.servers) > 1 or chosen.backup.directory.is_from_pod:
         raise CommandError(_SEVERAL_SERVERS)
@@ -214,13 +214,13 @@ def _reset_record(layout: Layout, staged: Path, server: str, restoring: str) -> 
 
 
 def _wait_for_old_seats(
-    cold: Candidate, found: list[Candidate], settings: Settings, at_least_s: float
+    chosen: Candidate, found: list[Candidate], settings: Settings, at_least_s: float
 ) -> None:
     """The pool may have run elsewhere since the cold backup, with seats that it does not know."""
     known_s = [
         each.state.longest_ttl_s
         for each in found
-        if each.state.pool_key == cold.state.pool_key and (each.backup or each.state.ttl_index)
+        if each.state.pool_key == chosen.state.pool_key and (each.backup or each.state.ttl_index)
     ]
     wait_s = max(at_least_s, settings.ttl_s, *known_s) * (1 + settings.drift)
     print_message(

@@ -9,6 +9,11 @@ from pathlib import Path
 
 import click
 
+from licraft.cli.backup import cold
+from licraft.cli.backup.archive import PREVIOUS_SUFFIX
+from licraft.cli.backup.contents import public_pool_keys, read_backup
+from licraft.cli.backup.directory import back_up_directory
+from licraft.cli.backup.retention import list_backups
 from licraft.cli.common.connection.installed import (
     admin_directory,
     list_installed_paths,
@@ -19,9 +24,7 @@ from licraft.cli.common.terminal.errors import CommandError
 from licraft.cli.common.terminal.output import print_message
 from licraft.cli.deploy import own_files
 from licraft.cli.deploy.installation import PREFIX, PROGRAM
-from licraft.cli.pool.backup_contents import public_pool_keys, read_backup
-from licraft.cli.setup import cold_backup, daily, firewall, handover, units
-from licraft.cli.setup.backup_space import list_backups
+from licraft.cli.setup import daily, firewall, handover, units
 from licraft.cli.setup.layout import (
     SYSTEM_CONFIG_DIR,
     SYSTEM_DATA_DIR,
@@ -47,8 +50,6 @@ from licraft.errors import LicraftError
 from licraft.offline.connection_file import SUFFIX
 from licraft.offline.license_files import license_directories
 from licraft.provisioning import windows_layout
-from licraft.provisioning.backup_archive import PREVIOUS_SUFFIX
-from licraft.provisioning.directory_backup import back_up_directory
 from licraft.provisioning.formed_marker import PERMIT_NAME, format_marker_name
 from licraft.provisioning.pool_directory import (
     list_configuration_files,
@@ -174,7 +175,7 @@ class _Uninstaller:
                     directory.mkdir(0o700, parents=True, exist_ok=True)
                 elif daily.check_backup_disk(self._layout):
                     continue
-                path = cold_backup.write_cold_backup(self._layout.pool, self._data, directory)
+                path = cold.write_cold_backup(self._layout.pool, self._data, directory)
             except _FAILURES as error:
                 print_message(f"cannot copy the pool to {directory}: {error}")
             else:
@@ -268,8 +269,8 @@ class _Uninstaller:
                 with suppress(*_FAILURES):
                     if read_backup(path).state.pool_key in keys:
                         self._delete([path, path.with_name(path.name + PREVIOUS_SUFFIX)])
-            for path in sorted(directory.glob(f"*{cold_backup.SUFFIX}")):
-                if own_files.has_same_secret(pool, path / cold_backup.POOL_DIR):
+            for path in sorted(directory.glob(f"*{cold.SUFFIX}")):
+                if own_files.has_same_secret(pool, path / cold.POOL_DIR):
                     self._clear(path, [*path.rglob("*")])
             self._cleared += directory.glob(f"{self._server.settings.pool}-*")
         for replaced in (pool, self._data):

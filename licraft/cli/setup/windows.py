@@ -13,11 +13,11 @@ import click
 import msgspec
 
 from licraft import __version__
+from licraft.cli.backup.retention import list_backups
 from licraft.cli.common.terminal.errors import CommandError
 from licraft.cli.common.terminal.messages import is_stderr_terminal, print_message
 from licraft.cli.deploy import own_files, windows_target
 from licraft.cli.deploy.release import Release, ReleaseInfo
-from licraft.cli.setup.backup_space import list_backups
 from licraft.cli.setup.layout import read_own_server, read_record
 from licraft.cli.setup.programs import require_success, run_program
 from licraft.cli.setup.services import Service, is_newer

@@ -15,19 +15,19 @@ import msgspec
 import pytest
 from support.real.processes import wait_for
 
-from licraft.client import Client
-from licraft.core.backup_parts import decode_backup, encode_backup
-from licraft.core.client_identity import ClientIdentity
-from licraft.core.seats.allocation_table import FeatureSeats
-from licraft.core.seats.pool_held_seats import HoldPurpose, PoolHeldSeats
-from licraft.errors import SettingsError
-from licraft.provisioning.backup_archive import (
+from licraft.cli.backup.archive import (
     ArchivedFile,
     BackupArchive,
     read_archive,
     read_usage_chunks,
     write_archive,
 )
+from licraft.client import Client
+from licraft.core.backup_parts import decode_backup, encode_backup
+from licraft.core.client_identity import ClientIdentity
+from licraft.core.seats.allocation_table import FeatureSeats
+from licraft.core.seats.pool_held_seats import HoldPurpose, PoolHeldSeats
+from licraft.errors import SettingsError
 
 pytest_plugins = ["support.real.pool_fixtures"]
 

@@ -9,13 +9,13 @@ from types import SimpleNamespace
 import pytest
 from support.real.processes import SHORT_LEASE_S, ServerPool, wait_for
 
+from licraft.cli.backup.directory import POD_MARKER_FILE
 from licraft.cli.kubernetes import pods
 from licraft.cli.kubernetes.startup import PodStartup
 from licraft.cli.kubernetes.volume import FirstStart
 from licraft.client import Client
 from licraft.errors import PoolUnavailable
 from licraft.provisioning import pool_directory
-from licraft.provisioning.directory_backup import POD_MARKER_FILE
 
 pytest_plugins = ["support.real.pool_fixtures"]
 

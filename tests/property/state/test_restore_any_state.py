@@ -12,7 +12,13 @@ from support.runner.profiles import examples
 from support.state.pools import NAMES, form
 from support.state.strategies import histories
 
-from licraft.cli.pool.backup_contents import read_backup
+from licraft.cli.backup.archive import (
+    ArchivedFile,
+    BackupArchive,
+    read_usage_chunks,
+    write_archive,
+)
+from licraft.cli.backup.contents import read_backup
 from licraft.core import backup_parts
 from licraft.core.apply import apply
 from licraft.core.backup_parts import encode_backup, split_backup
@@ -23,12 +29,6 @@ from licraft.core.pool.backup import extract_backup
 from licraft.core.pool.invariants import check_invariants
 from licraft.core.pool.state import PoolState
 from licraft.core.state_version import LATEST_STATE_VERSION
-from licraft.provisioning.backup_archive import (
-    ArchivedFile,
-    BackupArchive,
-    read_usage_chunks,
-    write_archive,
-)
 from licraft.schema.pool import SavedPool
 
 

@@ -25,14 +25,14 @@ from support.network.loopback import free_ports, is_free
 from support.real.desktop import Vendor, environment_with_home
 from support.runner.builds import build_shared
 
+from licraft.cli.backup.archive import ArchivedFile, read_archive, write_archive
+from licraft.cli.backup.cold import write_cold_backup
+from licraft.cli.backup.contents import read_backup
+from licraft.cli.backup.retention import TIME_FORMAT
+from licraft.cli.backup.verification import read_stopped_server
 from licraft.cli.main import cli
-from licraft.cli.pool.backup_contents import read_backup
-from licraft.cli.setup.backup_choice import read_stopped_server
-from licraft.cli.setup.backup_space import TIME_FORMAT
-from licraft.cli.setup.cold_backup import write_cold_backup
 from licraft.cli.setup.layout import Layout
 from licraft.cli.setup.services import stop_local_server
-from licraft.provisioning.backup_archive import ArchivedFile, read_archive, write_archive
 from licraft.provisioning.pool_files import PEER_PORT_OFFSET
 from released.data import unpack
 from released.upgrade_fixtures import RELEASES, install_release

@@ -5,12 +5,12 @@ import sys
 
 import pytest
 
+from licraft.cli.backup.archive import ArchivedFile
+from licraft.cli.backup.directory import back_up_directory, unpack_files
 from licraft.cli.deploy.targets import _convert_script_to_unix
 from licraft.cli.main import COMMANDS, cli
 from licraft.cli.platforms import UNAVAILABLE_COMMANDS
 from licraft.errors import SettingsError
-from licraft.provisioning.backup_archive import ArchivedFile
-from licraft.provisioning.directory_backup import back_up_directory, unpack_files
 from licraft.util.portable.shells import expand_file_arguments, quote_argument
 
 LOAD_WITHOUT_UNIX = """

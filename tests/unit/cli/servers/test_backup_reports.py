@@ -6,7 +6,7 @@ from unittest.mock import MagicMock
 import pytest
 from msgspec import UNSET
 
-from licraft.cli.pool.save import _record_backup
+from licraft.cli.backup.save import _record_backup
 from licraft.cli.setup import daily
 from licraft.errors import PoolUnavailable
 

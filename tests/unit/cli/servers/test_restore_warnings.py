@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from licraft.cli.pool.restore import _warn_of_unrestored_changes
+from licraft.cli.backup.restore import _warn_of_unrestored_changes
 
 
 @pytest.mark.parametrize("text", ["offline or renewed since", "`licraft site revoke` again"])

@@ -13,9 +13,10 @@ from unittest.mock import Mock
 
 import pytest
 
+from licraft.cli.backup import retention
+from licraft.cli.backup.contents import read_backup
 from licraft.cli.common.terminal.errors import CommandError
-from licraft.cli.pool.backup_contents import read_backup
-from licraft.cli.setup import backup_space, daily
+from licraft.cli.setup import daily
 from licraft.cli.setup.layout import Layout, read_own_server, read_record
 from licraft.cli.setup.pool_contents import create_pool
 from licraft.provisioning.pool_files import PlannedServer
@@ -67,7 +68,7 @@ class Machine:
 
         secret = decode(OURS).directory.get_content("pool.secret")
         (self.layout.pool / "pool.secret").write_bytes(secret)
-        for module in (daily, backup_space):
+        for module in (daily, retention):
             monkeypatch.setattr(module, "datetime", Clock)
             monkeypatch.setattr(module, "read_backup", read_head)
         for name in ("read_servers", "back_up_directory"):  # Only for speed.
@@ -78,7 +79,7 @@ class Machine:
 
     def use_other_disk(self, size_mb):
         self.other_disk_mb = size_mb
-        self._monkeypatch.setattr(backup_space.BackupSpace, "_shares_disk", lambda _: False)
+        self._monkeypatch.setattr(retention.BackupSpace, "_shares_disk", lambda _: False)
 
     def set_log(self, size_mb):
         self.log_mb = size_mb
@@ -111,7 +112,7 @@ class Machine:
             daily.back_up(self.layout, quiet=False, may_refuse=True)
 
     def list_ages(self):
-        times = backup_space.list_backups(self.backups, "acme").values()
+        times = retention.list_backups(self.backups, "acme").values()
         return sorted((self.now - time).days for time in times)
 
     def list_alerts(self):

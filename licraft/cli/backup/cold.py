@@ -12,14 +12,14 @@ from datetime import UTC, datetime
 from itertools import count
 from pathlib import Path
 
+from licraft.cli.backup.directory import DirectoryBackup, back_up_directory, unpack_files
+from licraft.cli.backup.retention import TIME_FORMAT
 from licraft.cli.common.terminal.errors import CommandError
 from licraft.cli.deploy import own_files
 from licraft.cli.deploy.release import parse_checksums
-from licraft.cli.setup.backup_space import TIME_FORMAT
 from licraft.cli.setup.layout import read_own_server, stage_directory
 from licraft.cli.setup.services import copy_data, copy_file
 from licraft.provisioning.archive import CHECKSUM_FILE
-from licraft.provisioning.directory_backup import DirectoryBackup, back_up_directory, unpack_files
 
 SUFFIX = ".cold-backup"
 POOL_DIR = "pool"

@@ -9,10 +9,10 @@ from pathlib import Path
 import click
 import msgspec
 
+from licraft.cli.backup.contents import Backup, read_backup, reason_not_to_overwrite
 from licraft.cli.common.terminal.errors import CommandError
 from licraft.cli.common.terminal.messages import print_message
 from licraft.cli.deploy.own_files import delete_files
-from licraft.cli.pool.backup_contents import Backup, read_backup, reason_not_to_overwrite
 from licraft.errors import SettingsError
 from licraft.server.health.disk_space import CRITICAL_BYTES, SHORTAGE_FILE, BackupShortage
 from licraft.server.usage.log_files import RESERVE_BYTES, list_usage_files

@@ -8,14 +8,8 @@ from pathlib import Path
 import click
 from msgspec import UNSET, json
 
-from licraft.cli.common.parameters.options import (
-    PoolOptions,
-    find_pool_directory,
-    with_connection_options,
-)
-from licraft.cli.common.terminal.errors import CommandError
-from licraft.cli.common.terminal.output import print_message, sanitize_for_terminal
-from licraft.cli.pool.backup_contents import (
+from licraft.cli.backup.archive import BackupArchive, write_archive
+from licraft.cli.backup.contents import (
     Backup,
     BackupManifest,
     decode_backup,
@@ -23,18 +17,25 @@ from licraft.cli.pool.backup_contents import (
     read_backup,
     reason_not_to_overwrite,
 )
-from licraft.cli.pool.backup_usage_log import (
+from licraft.cli.backup.directory import back_up_directory
+from licraft.cli.backup.usage_log import (
     LONG_AGO,
     append_closing_events,
     fetch_closing_events,
     split_into_log_files,
 )
+from licraft.cli.common.parameters.options import (
+    PoolOptions,
+    find_pool_directory,
+    with_connection_options,
+)
+from licraft.cli.common.terminal.errors import CommandError
+from licraft.cli.common.terminal.output import print_message, sanitize_for_terminal
 from licraft.cli.report.usage_logs import fetch_longest_log
 from licraft.errors import LicenseError, LicraftError, SettingsError, TextError
 from licraft.licensing.keys import load_public_keys
 from licraft.licensing.license_file import read_license_file
-from licraft.provisioning.backup_archive import BackupArchive, write_archive
-from licraft.provisioning.directory_backup import POOL_SECRET_FILE, back_up_directory
+from licraft.provisioning.pool_directory import POOL_SECRET_FILE
 from licraft.replication.snapshot import MAX_SNAPSHOT_BYTES
 from licraft.schema.pool import PoolView
 from licraft.system.server_process_names import parse_machine_name

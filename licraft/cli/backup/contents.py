@@ -7,13 +7,14 @@ from pathlib import Path
 
 from msgspec import Struct, json
 
+from licraft.cli.backup.archive import BackupArchive, read_archive, read_usage_chunks
+from licraft.cli.backup.directory import DirectoryBackup
 from licraft.cli.common.terminal.errors import CommandError
 from licraft.core.backup_parts import decode_backup as decode_saved
 from licraft.core.pool.backup import extract_backup
 from licraft.core.pool.state import PoolState
 from licraft.core.rules.restore import is_restorable
-from licraft.provisioning.backup_archive import BackupArchive, read_archive, read_usage_chunks
-from licraft.provisioning.directory_backup import POOL_SECRET_FILE, DirectoryBackup
+from licraft.provisioning.pool_directory import POOL_SECRET_FILE
 from licraft.reports.log.log_events import UsageLogReader
 from licraft.schema.pool import SavedPool
 from licraft.server.consensus.pool_key import PoolKey

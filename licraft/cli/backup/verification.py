@@ -4,12 +4,17 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import NamedTuple
 
+from licraft.cli.backup import cold
+from licraft.cli.backup.contents import Backup, public_pool_keys, read_backup
+from licraft.cli.backup.directory import (
+    DirectoryBackup,
+    back_up_directory,
+    unpack_files,
+)
+from licraft.cli.backup.restore import merge_existing_pool_files
 from licraft.cli.common.terminal.errors import CommandError
 from licraft.cli.common.terminal.output import print_message
 from licraft.cli.deploy import own_files
-from licraft.cli.pool.backup_contents import Backup, public_pool_keys, read_backup
-from licraft.cli.pool.restore import merge_existing_pool_files
-from licraft.cli.setup import cold_backup
 from licraft.cli.setup.daily import RENEW_BEFORE
 from licraft.cli.setup.layout import Layout, read_own_server, read_record
 from licraft.config.settings import TokenFiles
@@ -17,14 +22,8 @@ from licraft.core.pool.state import PoolState
 from licraft.daemon.token_files import AccessTokens
 from licraft.errors import LicraftError
 from licraft.licensing.keys import load_trusted_keys
-from licraft.provisioning.directory_backup import (
-    POOL_SECRET_FILE,
-    DirectoryBackup,
-    back_up_directory,
-    unpack_files,
-)
 from licraft.provisioning.external_certificates import read_certificates
-from licraft.provisioning.pool_directory import read_servers
+from licraft.provisioning.pool_directory import POOL_SECRET_FILE, read_servers
 from licraft.provisioning.pool_files import load_pool_ca
 from licraft.replication.inspection import replay_data
 from licraft.replication.journal import REPLACE_SERVER_ADVICE, has_stored_log
@@ -57,13 +56,13 @@ def read_stopped_server(data: Path, pool: str, server: str) -> tuple[PoolState, 
 
 
 def _read_candidate(path: Path) -> Candidate:
-    if not (path.is_dir() and (time := cold_backup.read_time(path))):
+    if not (path.is_dir() and (time := cold.read_time(path))):
         saved = read_backup(path)
         return Candidate(path, saved.time, saved.state, saved.directory, bool(saved.license), saved)
-    pool = path / cold_backup.POOL_DIR
-    data = path / cold_backup.DATA_DIR
+    pool = path / cold.POOL_DIR
+    data = path / cold.DATA_DIR
     try:
-        cold_backup.refuse_links(path)
+        cold.refuse_links(path)
         server = read_own_server(pool)
         state, is_whole = read_stopped_server(data, server.settings.pool, server.name)
     except (LicraftError, OSError) as error:
@@ -79,7 +78,7 @@ def _read_candidate(path: Path) -> Candidate:
 def _list_candidates(directory: Path) -> list[Candidate]:
     """Read the backups in a directory, and name those that are unreadable."""
     found = []
-    for path in sorted([*directory.glob("*.tgz"), *directory.glob(f"*{cold_backup.SUFFIX}")]):
+    for path in sorted([*directory.glob("*.tgz"), *directory.glob(f"*{cold.SUFFIX}")]):
         try:
             found.append(_read_candidate(path))
         except _UNUSABLE as error:
@@ -102,7 +101,7 @@ class BackupChooser:
 
         One with a damaged key or token is the last resort, because such a file can be replaced.
         """
-        if not source.is_dir() or cold_backup.read_time(source):
+        if not source.is_dir() or cold.read_time(source):
             ranked = [_read_candidate(source)]
             self.found = [] if ranked[0].backup else _list_candidates(source.parent)
         else:
@@ -141,12 +140,12 @@ class BackupChooser:
             try:
                 self._check_files(scratch, candidate)
             except _UNUSABLE as error:
-                return " ".join(str(error).replace(str(scratch), cold_backup.POOL_DIR).split())
+                return " ".join(str(error).replace(str(scratch), cold.POOL_DIR).split())
         finally:
             own_files.delete_temporary(self._layout.pool)
         if candidate.state.pool_key not in public_pool_keys(files):
             return f"its {POOL_SECRET_FILE} is not the key of the pool"
-        if changed := cold_backup.find_changed_token_files(candidate.path, files):
+        if changed := cold.find_changed_token_files(candidate.path, files):
             return f"{changed[0]} has changed since the backup was made, and may be missing a token"
         return ""
 
@@ -161,7 +160,7 @@ class BackupChooser:
             return [files[name] for name in names] if files.keys() >= {*names} else []
 
         if tokens := find("tokens", "admin", "client"):
-            data = candidate.path / cold_backup.DATA_DIR  # An ordinary backup starts without data.
+            data = candidate.path / cold.DATA_DIR  # An ordinary backup starts without data.
             AccessTokens(TokenFiles.model_construct(admin=tokens[0], client=tokens[1]), data)
         if peer := find("peer_tls", "ca", "cert", "key"):
             PeerCredentials(*peer).load()

@@ -15,6 +15,17 @@ from typing import TYPE_CHECKING
 
 import click
 
+from licraft.cli.backup.archive import read_usage_chunks
+from licraft.cli.backup.contents import Backup, first_usage_time, public_pool_keys, read_backup
+from licraft.cli.backup.directory import (
+    DirectoryBackup,
+    back_up_directory,
+    find_changed_files,
+    find_misplaced_files,
+    unpack_files,
+)
+from licraft.cli.backup.directory import restore_directory as write_folder
+from licraft.cli.backup.usage_log import LONG_AGO
 from licraft.cli.common.connection.connection_settings import CA_FILE_NAMES
 from licraft.cli.common.parameters.options import (
     PoolOptions,
@@ -36,25 +47,13 @@ from licraft.cli.common.terminal.output import (
     sanitize_for_terminal,
 )
 from licraft.cli.common.views.site_summary import describe_parent
-from licraft.cli.pool.backup_contents import Backup, first_usage_time, public_pool_keys, read_backup
-from licraft.cli.pool.backup_usage_log import LONG_AGO
 from licraft.cli.report.usage_logs import fetch_longest_log
 from licraft.cli.site.join import FIRST_LEASE_WAIT_S, explain_missing_lease, wait_for_lease
 from licraft.config.addresses import parse_address
 from licraft.core.backup_parts import decode_backup
 from licraft.errors import LicraftError, PoolUnavailable, SettingsError
-from licraft.provisioning.backup_archive import read_usage_chunks
-from licraft.provisioning.directory_backup import (
-    POOL_SECRET_FILE,
-    DirectoryBackup,
-    back_up_directory,
-    find_changed_files,
-    find_misplaced_files,
-    unpack_files,
-)
-from licraft.provisioning.directory_backup import restore_directory as write_folder
 from licraft.provisioning.formed_marker import write_permit
-from licraft.provisioning.pool_directory import REMOVED_DIR
+from licraft.provisioning.pool_directory import POOL_SECRET_FILE, REMOVED_DIR
 from licraft.provisioning.pool_files import ListedServer, PlannedServer
 from licraft.schema.pool import MAX_TTL_S, PoolView
 from licraft.schema.problems import DATA_MISSING

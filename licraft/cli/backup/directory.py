@@ -8,11 +8,15 @@ from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
+from licraft.cli.backup.archive import ArchivedFile, is_archive
 from licraft.config.loading import MAX_CONFIG_BYTES, parse_settings
 from licraft.errors import SettingsError, TextError
-from licraft.provisioning.backup_archive import ArchivedFile, is_archive
 from licraft.provisioning.formed_marker import MARKER_SUFFIX, PERMIT_NAME
-from licraft.provisioning.pool_directory import ConfiguredServer, list_configured_files
+from licraft.provisioning.pool_directory import (
+    POOL_SECRET_FILE,
+    ConfiguredServer,
+    list_configured_files,
+)
 from licraft.provisioning.pool_files import (
     ListedServer,
     require_empty_directory,
@@ -21,7 +25,6 @@ from licraft.provisioning.pool_files import (
 from licraft.util.portable.files import create_descriptor, is_valid_name, read_permissions
 from licraft.util.text_input import decode_text
 
-POOL_SECRET_FILE = "pool.secret"
 POD_MARKER_FILE = "kubernetes.txt"
 """Marks the directory of a Helm chart's pod, which has only that pod's configuration."""
 EXTERNAL_DIR = "external"
