@@ -23,7 +23,7 @@ from licraft.cli.common.parameters.input_files import (
 )
 from licraft.cli.common.parameters.options import PoolOptions, as_json_option, with_pool_options
 from licraft.cli.common.parameters.param_types import CountParam, FractionParam
-from licraft.cli.common.terminal.confirmation import after_change, is_interactive
+from licraft.cli.common.terminal.confirmation import after_change, require_confirmation
 from licraft.cli.common.terminal.errors import INSTALL_LICENSE_HINT, CommandError
 from licraft.cli.common.terminal.messages import is_stderr_terminal
 from licraft.cli.common.terminal.output import (
@@ -289,12 +289,12 @@ def install(
     so in its first lines, are added to the installed ones. A node-locked license for this machine
     is saved in your license directory instead, or in the machine's if you use sudo.
 
-    If the file reduces the seats or narrows another term, now or later, the command warns you
-    first. On a terminal it also asks for confirmation. A file without a usable code is refused,
-    even with --yes, unless it withdraws a vendor's codes with a single expired one.
+    If the file reduces the seats or narrows another term, now or later, the command says so and
+    needs confirmation: --yes, or your answer on a terminal. A file without a usable code is
+    refused, even with --yes, unless it withdraws a vendor's codes with a single expired one.
     `licraft license rollback` undoes an installation.
 
-    The exit status is 2 if you decline. JSON fields: `sequence` and `index`, or `path` for a
+    The exit status is 1 without confirmation. JSON fields: `sequence` and `index`, or `path` for a
     node-locked license.
 
     \b
@@ -398,8 +398,8 @@ def rollback(pool_options: PoolOptions, to: int | None, yes: bool) -> None:
     as `licraft license install` does. A second rollback undoes the first; use --to to go further
     back.
 
-    The exit status is 2 if you decline, and 4 if the pool does not have the file. JSON fields:
-    `sequence` and `index`.
+    The exit status is 1 without confirmation, and 4 if the pool does not have the file. JSON
+    fields: `sequence` and `index`.
 
     \b
     licraft license rollback --token-file admin.token
@@ -415,7 +415,7 @@ def rollback(pool_options: PoolOptions, to: int | None, yes: bool) -> None:
                 "this server is too old to roll back a license: install the right file with "
                 "`licraft license install FILE --renumber`"
             ) from None
-        _confirm_losses(preview.changes, yes, f"Roll back to file number {preview.to}?")
+        _confirm_losses(preview.changes, yes, f"a rollback to file number {preview.to}")
         try:
             installed = client.roll_back_license(preview.to)
         except PoolUnavailable:
@@ -520,7 +520,7 @@ def add_code(
     effect. CODE may also be a file that contains codes, or `-` for standard input. The input may be
     a complete email.
 
-    The exit status is 2 if you decline the confirmation. JSON fields: `sequence` and `index`.
+    The exit status is 1 if a loss is not confirmed. JSON fields: `sequence` and `index`.
 
     \b
     licraft license add-code LIC1.eyJ... --distribution alpha:10^beta:5
@@ -674,12 +674,12 @@ def _fetch_preview(client: Client, text: str, *, alone: bool = False) -> License
         return LicensePreview([], fewer=False)  # Older servers do not have the preview endpoint.
 
 
-def _confirm_losses(preview: LicensePreview, yes: bool, question: str = "Install it?") -> None:
-    """Print a preview. On a terminal, ask for confirmation if anything would be lost."""
+def _confirm_losses(preview: LicensePreview, yes: bool, action: str = "installing it") -> None:
+    """Print a preview, and require confirmation if anything would be lost."""
     for line in preview.lines:
         print_message(line)
-    if preview.fewer and not yes and is_interactive() and not click.confirm(question, err=True):
-        raise CommandError("nothing was installed")
+    if preview.fewer and not yes:
+        require_confirmation(f"{action} would change the license as shown")
 
 
 @license.command("set-clock")

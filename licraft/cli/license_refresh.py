@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 import click
 
 from licraft.cli.common.parameters.options import PoolOptions, with_pool_options
-from licraft.cli.common.terminal.confirmation import confirm_if_interactive, yes_option
+from licraft.cli.common.terminal.confirmation import require_confirmation, yes_option
 from licraft.cli.common.terminal.errors import DENIED
 from licraft.cli.common.terminal.output import (
     join_names,
@@ -144,7 +144,7 @@ def _accept_held(
     for held in waiting:
         print_message(f"{held.feature}: {held.reason}")
     if not yes:
-        confirm_if_interactive("Install these updates?")
+        require_confirmation("these updates would change the license as shown")
     codes = [id for held in waiting for id in held.codes]
     try:
         accepted = _accept_on_any_server(pool_options, client, vendor, codes)

@@ -18,7 +18,7 @@ from licraft.cli.common.parameters.input_files import (
 )
 from licraft.cli.common.parameters.options import PoolOptions, with_pool_options
 from licraft.cli.common.parameters.param_types import CountParam
-from licraft.cli.common.terminal.confirmation import confirm_if_interactive, yes_option
+from licraft.cli.common.terminal.confirmation import require_confirmation, yes_option
 from licraft.cli.common.terminal.errors import DENIED, OK, CommandError
 from licraft.cli.common.terminal.output import (
     format_age,
@@ -165,7 +165,7 @@ def install(pool_options: PoolOptions, file: str, anyway: bool, yes: bool) -> No
     install one with `rules: []`.
 
     The effect on the current checkouts is printed, as by `licraft policy check`. If checkouts have
-    already lasted longer than a `max_time` rule allows, the command asks on a terminal.
+    already lasted longer than a `max_time` rule allows, the command needs confirmation.
 
     \b
     licraft policy install policy.yaml --token-file admin.token
@@ -183,7 +183,7 @@ def install(pool_options: PoolOptions, file: str, anyway: bool, yes: bool) -> No
                 "nothing was installed; use --anyway to install the policy despite the warnings"
             )
         if not yes and _announce_overdue_checkouts(client, read, preview):
-            confirm_if_interactive("Install the policy, and end these checkouts?")
+            require_confirmation("the policy would end these checkouts")
         installed = client.install_policy(text, anyway=anyway)
     pool_options.print_result(installed, f"policy {installed.number} is installed on the pool")
 

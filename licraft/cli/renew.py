@@ -108,7 +108,7 @@ def _renew_certificates(
             "their seats"
         )
         _remind_of_sites(pool, directory / COMBINED_CA_FILE)
-        require_confirmation(f"Do all clients have {directory / COMBINED_CA_FILE}?")
+        require_confirmation(f"continue only if all clients have {directory / COMBINED_CA_FILE}")
     if renewed := renewer.uses_pool_ca and renewer.renew_ca():
         _print_renewed_certificate(directory / CA_FILE, renewed)
     for file, last in (*renewer.renew_peer_certificates(), *renewer.renew_https_certificates()):

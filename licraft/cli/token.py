@@ -169,7 +169,7 @@ def forget(role: str, yes: bool, directory: Path, ca: Path | None) -> None:
             "lose their seats"
         )
     if (recent or found.doubts) and not yes:
-        require_confirmation("Revoke it?")
+        require_confirmation(f"the old {role} token would be revoked for good")
     revoke_old_tokens(pool.servers, role)
     deployment.run()
     click.echo(f"The old {role} token is revoked. Back up the pool again: `licraft pool save`.")

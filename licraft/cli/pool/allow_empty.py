@@ -5,7 +5,7 @@ from pathlib import Path
 
 import click
 
-from licraft.cli.common.terminal.confirmation import confirm_if_interactive, yes_option
+from licraft.cli.common.terminal.confirmation import require_confirmation, yes_option
 from licraft.cli.common.terminal.errors import CommandError
 from licraft.cli.common.terminal.output import sanitize_for_terminal
 from licraft.provisioning.formed_marker import MARKER_SUFFIX, write_permit
@@ -39,9 +39,9 @@ def allow_empty(directory: Path, yes: bool) -> None:
             f"{directory} has no server configuration files: use --dir to specify their directory"
         )
     if not yes:
-        confirm_if_interactive(
-            "A new pool knows nothing of the old one, and grants its seats again. Is the servers' "
-            "data lost for good?"
+        require_confirmation(
+            "servers without data would form a new pool, which grants the old pool's seats again. "
+            "Continue only if their data is lost for good"
         )
     write_permit(directory, datetime.now(UTC))
     click.echo(

@@ -23,7 +23,7 @@ from licraft.cli.common.parameters.options import (
     with_pool_options,
 )
 from licraft.cli.common.parameters.param_types import DurationParam
-from licraft.cli.common.terminal.confirmation import confirm_if_interactive, yes_option
+from licraft.cli.common.terminal.confirmation import require_confirmation, yes_option
 from licraft.cli.common.terminal.errors import DENIED, CommandError
 from licraft.cli.common.terminal.output import print_json, print_message, sanitize_for_terminal
 from licraft.cli.server.failovers import failovers, transfers
@@ -235,12 +235,14 @@ def remove(
 
     if directory:
         pool_options.load_defaults_from_directory(directory)
-    if not yes:
-        confirm_if_interactive(
-            f"Remove {name} permanently? It cannot return with its current data."
-        )
     with pool_options.create_client() as client:
-        remaining = [s.witness for s in list_voting_servers(client.pool()) if s.name != name]
+        seen = client.pool()
+        if not yes:
+            require_confirmation(
+                f"{name} would be removed from the pool {seen.pool} permanently, and could not "
+                "return with its current data"
+            )
+        remaining = [s.witness for s in list_voting_servers(seen) if s.name != name]
         answer = client.remove_server(name)
         for advice in advise_on_pool_size(remaining):
             print_message(advice.text)

@@ -97,7 +97,7 @@ def restore_files(
     later = [each.state for each in chooser.found if each.time > chosen.time]
     _warn_of_losses(layout, chosen, later, _read_replaced_state(layout, chosen, name))
     if not yes:
-        require_confirmation("Later changes will be lost. Is the old server off for good?")
+        require_confirmation("later changes will be lost, and the old server must be off for good")
     with stage_directory(layout.pool) as staged:
         if backup:
             capture_command(restore, file, "--into", staged, *arguments)

@@ -79,8 +79,8 @@ def uninstall(layout: Layout, service: Service, *, delete_backups: bool, yes: bo
         )
     if not yes:
         require_confirmation(
-            f"Uninstall the license server of {settings.pool}? Applications lose their seats"
-            + (", and your licenses can never be used again." if delete_backups else ".")
+            f"without the license server of {settings.pool}, applications lose their seats"
+            + (", and your licenses can never be used again" if delete_backups else "")
         )
     _Uninstaller(layout, service).run(delete_backups=delete_backups)
 

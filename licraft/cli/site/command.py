@@ -218,7 +218,7 @@ def write_off(pool_options: PoolOptions, name: str, earlier: bool, yes: bool) ->
         if not yes:
             if not earlier and found.state == "connected":
                 announce_ending(client, site=name, fate="would end if others take the seats")
-            require_confirmation("Write off these seats?")
+            require_confirmation("a write-off cannot be undone")
         change = client.write_off_site(name, earlier=earlier)
     freed = f"{format_seats(change.freed)} of the site {name}"
     if _includes_withheld(found, earlier):

@@ -39,7 +39,7 @@ def leave(pool_options: PoolOptions, wait_s: float, yes: bool) -> int:
     with pool_options.create_client() as client:
         link = client.parent()
         if not yes and link.state not in ("leaving", "left"):
-            require_confirmation(f"Stop granting seats at the site {link.site}?")
+            require_confirmation(f"the site {link.site} would stop granting seats")
         index = client.leave_parent().index
         if wait_s and link.state in ("connected", "leaving"):
             print_message("waiting until all seats are checked in and their usage is uploaded")

@@ -52,7 +52,7 @@ def restart_without_data(pool):
     """Kill the server, delete its data, and restart it."""
     pool.kill("alpha")
     shutil.rmtree(pool.directory / "data/alpha")
-    run(pool, "pool", "allow-empty")
+    run(pool, "pool", "allow-empty", "--yes")
     pool.start()
     pool.wait_ready()
 
@@ -257,7 +257,7 @@ def test_with_https_the_certificate_authority_of_the_directory_and_backup_is_tru
     run(pool, "pool", "save", file)
     pool.kill("alpha")
     shutil.rmtree(pool.directory / "data/alpha")
-    run(pool, "pool", "allow-empty")
+    run(pool, "pool", "allow-empty", "--yes")
     start()
     run(pool, "pool", "restore", file, "--now")
 

@@ -134,7 +134,7 @@ def test_the_restore_names_an_old_server_that_still_runs(make_pool, tmp_path):
     assert done.returncode == 2
     assert "alpha still runs with the data of a licensed pool" in done.stderr
     shutil.rmtree(pool.directory / "data/beta")
-    assert pool.licraft("pool", "allow-empty").returncode == 0
+    assert pool.licraft("pool", "allow-empty", "--yes").returncode == 0
     pool.start("beta")
     wait_for(lambda: not pool.running("beta"), 30, "the empty server exits")
     assert "To restore a backup instead, first stop every" in pool.logs()

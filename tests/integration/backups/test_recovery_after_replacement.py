@@ -25,7 +25,7 @@ def lose(pool: ServerPool, *names: str):
 def replace(pool: ServerPool, name: str, *options: str):
     """Replace a server that has lost its data, under the same name."""
     old = pool.planned[name]
-    run(pool, "server", "remove", name, "--dir", ".")
+    run(pool, "server", "remove", name, "--yes", "--dir", ".")
     run(pool, "server", "add", name, f"{old.host}:{old.api_port}:{old.peer_port}", *options)
     pool.start(name)
 

@@ -203,7 +203,7 @@ def capture_hello(pool: ServerPool, server: str, target: str) -> bytes:
     (port,) = free_ports(1)
     true = f"127.0.0.1:{pool.planned[target].peer_port}"
     config.write_text(text.replace(true, f"127.0.0.1:{port}"), encoding="utf-8")
-    assert pool.licraft("pool", "allow-empty").returncode == 0
+    assert pool.licraft("pool", "allow-empty", "--yes").returncode == 0
     pool.environ["LICRAFT_DATA_DIR"] = str(pool.directory / "data" / "empty")
     try:
         with socket.create_server(("127.0.0.1", port)) as listener:

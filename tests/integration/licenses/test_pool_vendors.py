@@ -50,9 +50,9 @@ def test_vendor_file_replaces_only_its_own_seats_and_warns_of_reductions(make_po
     pool = make_pool({"cad": 170}, servers=1)
     other = trust_another(pool, "alpha")
 
-    def install(name: str, text: str):
+    def install(name: str, text: str, *options: str):
         (pool.directory / name).write_text(text)
-        return pool.licraft("license", "install", name)
+        return pool.licraft("license", "install", name, *options)
 
     def seats() -> dict[str, int]:
         return {f["feature"]: f["entitled"] for f in pool.get("alpha", "/v1/features")["features"]}
@@ -68,6 +68,8 @@ def test_vendor_file_replaces_only_its_own_seats_and_warns_of_reductions(make_po
     # The first vendor continues with its number 2. In a script, the file is installed with a
     # warning.
     said = install("cad.lic", pool.license_text({"cad": 100}, sequence=2))
+    assert (said.returncode, "use --yes" in said.stderr, seats()["cad"]) == (1, True, 170)
+    said = install("cad.lic", pool.license_text({"cad": 100}, sequence=2), "--yes")
     assert said.returncode == 0
     assert said.stdout == (
         "license file number 2 is installed; merged with the codes of other vendors, the pool's "
@@ -84,13 +86,13 @@ def test_vendor_file_replaces_only_its_own_seats_and_warns_of_reductions(make_po
     # On a terminal, the command prompts first.
     command = ("license", "install", "cad.lic")
     status, said = at_a_terminal(pool, "n\n", *command)
-    assert status == 2
+    assert status == 1
     assert "cad: 100 seats now, 20 with this file" in said
-    assert "Install it? [y/N]" in said
-    assert "nothing was installed" in said
+    assert "Continue? [y/N]" in said
+    assert "nothing was changed" in said
     assert seats() == {"cad": 100, "flow": 5}
     status, said = at_a_terminal(pool, "", *command, "--yes")
-    assert (status, "Install it?" in said) == (0, False)
+    assert (status, "Continue?" in said) == (0, False)
     assert seats() == {"cad": 20, "flow": 5}
 
 
@@ -103,7 +105,7 @@ def test_install_reports_no_merge_without_codes_of_other_vendors(make_pool):
         return pool.licraft("license", "install", "new.lic", *options).stdout
 
     install(pool.license_text({"flow": 5}, sequence=7, key=other))
-    said = install(pool.license_text({"cad": 170}, sequence=2), "--alone")
+    said = install(pool.license_text({"cad": 170}, sequence=2), "--alone", "--yes")
     assert said.startswith("license file number 2 is installed; the pool's file has number 8\n")
     # The pool's number stays ahead of the only remaining vendor's.
     said = install(pool.license_text({"cad": 180}, sequence=3))
@@ -120,10 +122,11 @@ def test_a_wrong_file_is_refused_unless_forced_and_rolled_back_with_one_command(
     (pool.directory / "wrong.lic").write_text(write_license_file(None, 40, [foreign]))
     refused = pool.licraft("license", "install", "wrong.lic", "--yes")
     assert (refused.returncode, "--force" in refused.stderr) == (4, True)
-    pool.licraft("license", "install", "wrong.lic", "--force")
+    pool.licraft("license", "install", "wrong.lic", "--force", "--yes")
     assert list_features() == ["sim"]
     assert (
-        "number 1 are installed again, as number 41" in pool.licraft("license", "rollback").stdout
+        "number 1 are installed again, as number 41"
+        in pool.licraft("license", "rollback", "--yes").stdout
     )
     added = [
         make_code(pool.vendor, feature=name, count=1, id=f"{name}-1") for name in ("cam", "sim")
@@ -133,8 +136,8 @@ def test_a_wrong_file_is_refused_unless_forced_and_rolled_back_with_one_command(
         pool.license_text({"cad": 9, "cam": 9, "sim": 9}, sequence=2)
     )
     status, said = at_a_terminal(pool, "n\n", "license", "install", "next.lic", "--renumber")
-    assert (status, "code cam-1 (1 seat) is not in this file" in said) == (2, True)
-    pool.licraft("license", "rollback")
+    assert (status, "code cam-1 (1 seat) is not in this file" in said) == (1, True)
+    pool.licraft("license", "rollback", "--yes")
     assert list_features() == ["cad"]
 
 

@@ -50,7 +50,9 @@ def test_only_adding_the_second_server_prints_the_advice(make_pool):
 def test_check_passes_with_two_servers_until_both_are_drained(make_pool):
     pool = make_pool({"cad": 4})
     assert ADVICE not in pool.licraft("status").stdout
-    assert ADVICE in pool.licraft("server", "remove", "gamma", "--no-wait", at="alpha").stderr
+    assert (
+        ADVICE in pool.licraft("server", "remove", "gamma", "--yes", "--no-wait", at="alpha").stderr
+    )
     assert f"* {ADVICE}" in pool.licraft("status", at="alpha").stdout
     pool.wait_everywhere(
         lambda n: pool.get(n, "/v1/pool")["health"]["severity"] == "ok" or n == "gamma",

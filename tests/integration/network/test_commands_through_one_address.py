@@ -148,7 +148,7 @@ def test_a_backup_is_restored_to_every_server(site: Site):
     pool.kill(*pool.names)
     for name in pool.names:
         shutil.rmtree(pool.directory / "data" / name)
-    assert pool.licraft("pool", "allow-empty").returncode == 0
+    assert pool.licraft("pool", "allow-empty", "--yes").returncode == 0
     pool.start()
     pool.wait_ready()
     site.run("pool restore ../acme.tgz --now")

@@ -16,7 +16,7 @@ def wipe_data(pool: ServerPool, *names: str):
     for name in names:
         shutil.rmtree(data_dir(pool, name))
         data_dir(pool, name).mkdir()
-    assert pool.licraft("pool", "allow-empty").returncode == 0
+    assert pool.licraft("pool", "allow-empty", "--yes").returncode == 0
 
 
 def data_dir(pool: ServerPool, name: str) -> Path:
@@ -92,7 +92,7 @@ def test_a_server_that_lost_its_data_is_refused_until_it_has_it_again(used, tmp_
 def test_removed_server_exits_permanently_and_can_rejoin(used):
     used.start("alpha", "beta")
     used.wait_ready("alpha", "beta")
-    assert used.licraft("server", "remove", "gamma", at="alpha").returncode == 0
+    assert used.licraft("server", "remove", "gamma", "--yes", at="alpha").returncode == 0
     used.start("gamma")
     assert exit_status(used, "gamma") == 2
     assert "'gamma' was removed from the pool" in log_of(used, "gamma")
@@ -119,7 +119,7 @@ def test_removed_server_exits_permanently_and_can_rejoin(used):
     # The generation cannot be used with a second empty directory.
     used.kill("gamma")
     data_dir(used, "gamma").rename(data_dir(used, "second"))
-    assert used.licraft("pool", "allow-empty").returncode == 0
+    assert used.licraft("pool", "allow-empty", "--yes").returncode == 0
     used.start("gamma")
     assert exit_status(used, "gamma") == 70
     assert "generation 2 of 'gamma' ran in this pool before" in log_of(used, "gamma")

@@ -38,7 +38,7 @@ def join(pool: ServerPool, name: str, at: str):
 
 def remove(pool: ServerPool, name: str, at: str):
     """`licraft server remove`, which waits until it is gone."""
-    done = pool.licraft("server", "remove", name, at=at)
+    done = pool.licraft("server", "remove", name, "--yes", at=at)
     assert done.returncode == 0, done.stderr
     assert done.stdout == f"{name} is removed\n"
     pool.names = tuple(n for n in pool.names if n != name)
@@ -226,7 +226,9 @@ def test_server_is_added_again_as_a_witness_while_its_removal_is_in_progress(mak
     pool.wait_everywhere(lambda name: pool.state_of("gamma", by=name) == "up", 60, "gamma is up")
     pool.kill("gamma")
     shutil.rmtree(pool.directory / "data/gamma")
-    removal = pool.licraft("server", "remove", "gamma", "--no-wait", "--dir", ".", at="alpha")
+    removal = pool.licraft(
+        "server", "remove", "gamma", "--yes", "--no-wait", "--dir", ".", at="alpha"
+    )
     assert removal.stdout == "gamma is removing\n"
     address = f"127.0.0.1:{pool.planned['gamma'].api_port}:{pool.planned['gamma'].peer_port}"
     for _ in range(2):  # It is safe to repeat.
@@ -308,7 +310,7 @@ def test_membership_commands_report_errors(make_pool, tmp_path):
     again = pool.licraft("server", "add", "beta", address, at="alpha")
     assert (again.returncode, key.read_bytes()) == (0, before)
     assert f"beta is joining in the pool {POOL}" in again.stdout
-    unknown = pool.licraft("server", "remove", "zeta", at="alpha")
+    unknown = pool.licraft("server", "remove", "zeta", "--yes", at="alpha")
     assert unknown.returncode == 1
     shown = pool.licraft("server", "list", at="alpha")
     assert "joining" in shown.stdout

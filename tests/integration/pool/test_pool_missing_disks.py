@@ -75,8 +75,8 @@ def test_one_command_starts_afresh_once_and_a_laptop_keeps_its_seat(make_pool, t
     unmount(pool, "alpha")
     start_without_data(pool, "alpha")
     assert laptop("return", "cad").returncode == 3
-    assert pool.licraft("pool", "allow-empty", "--dir", str(tmp_path)).returncode == 2
-    assert pool.licraft("pool", "allow-empty").returncode == 0
+    assert pool.licraft("pool", "allow-empty", "--yes", "--dir", str(tmp_path)).returncode == 2
+    assert pool.licraft("pool", "allow-empty", "--yes").returncode == 0
     pool.wait_ready()
     assert laptop("renew", "cad").returncode == 1
 

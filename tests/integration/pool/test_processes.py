@@ -199,7 +199,7 @@ def test_membership_changes_only_by_command_and_names_are_not_reused(machines):
     start(pool, "alpha", 2)
     assert wait_until_up(pool, 3) == urls
     wait_for(lambda: "this machine runs 3 servers" in log_of(pool, "alpha"), 20, "it says so")
-    removed = pool.licraft("server", "remove", "alpha.3")
+    removed = pool.licraft("server", "remove", "alpha.3", "--yes")
     assert removed.returncode == 0, removed.stderr
     pool.stop("alpha")
     start(pool, "alpha", 3)
@@ -214,7 +214,7 @@ def test_clients_keep_their_seats_when_their_server_is_removed(machines):
     wait_for(lambda: len(responding_servers(pool, "alpha", 10)) == 2, 20, "both accept clients")
     clients = [Client([pool.urls["alpha"]], pool.client) for _ in range(8)]
     seats = [client.checkout("cad") for client in clients]
-    removed = pool.licraft("server", "remove", "alpha.2")
+    removed = pool.licraft("server", "remove", "alpha.2", "--yes")
     assert removed.returncode == 0, removed.stderr
     assert [seat.valid for seat in seats] == 8 * [True]
     assert Counter(line["server"] for line in pool.holders("alpha")) == {"alpha": 8}

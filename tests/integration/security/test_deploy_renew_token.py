@@ -258,7 +258,7 @@ def test_added_server_uses_https_and_receives_the_next_token(old_pool):
         pool.ask("beta", "GET", "/v1/pool", token=text(pool, "client.token").split()[0]).status
         == 200
     )
-    run(pool, "server", "remove", "beta", "--no-wait", "--dir", ".", "--ca", "ca.crt")
+    run(pool, "server", "remove", "beta", "--yes", "--no-wait", "--dir", ".", "--ca", "ca.crt")
     assert list(pool.directory.glob("beta*.*")) == [pool.directory / "beta.log"]
     assert len(list(pool.directory.glob("removed/beta*"))) == 5
 

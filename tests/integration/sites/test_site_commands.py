@@ -32,7 +32,7 @@ def add_site(parent, site, options):
 def wipe(pool):
     pool.kill("alpha")
     shutil.rmtree(pool.directory / "data" / "alpha")
-    assert pool.licraft("pool", "allow-empty").returncode == 0
+    assert pool.licraft("pool", "allow-empty", "--yes").returncode == 0
     pool.start()
 
 

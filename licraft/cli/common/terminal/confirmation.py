@@ -16,21 +16,15 @@ def is_interactive() -> bool:
     return is_stderr_terminal() and sys.stdin.isatty()
 
 
-def require_confirmation(question: str) -> None:
-    """Prompt for confirmation; exit if the user declines or there is no terminal."""
-    if not (is_interactive() and click.confirm(question, err=True)):
+def require_confirmation(consequence: str) -> None:
+    """Say what the command would lose or widen, and exit unless the user agrees on a terminal.
+
+    Call this before any change, and only if there is such a consequence and --yes is absent.
+    """
+    print_message(consequence)
+    if not (is_interactive() and click.confirm("Continue?", err=True)):
         print_message("nothing was changed; use --yes to proceed without confirmation")
         raise SystemExit(DENIED)
-
-
-def confirm_if_interactive(question: str) -> None:
-    """Prompt for confirmation, but only on a terminal.
-
-    Without a terminal the action proceeds, so that scripts written for earlier releases keep
-    working.
-    """
-    if is_interactive():
-        require_confirmation(question)
 
 
 @contextmanager

@@ -2,7 +2,6 @@
 
 import os
 import pty
-import socket
 import subprocess
 import sys
 
@@ -28,21 +27,28 @@ def test_run_check_validates_the_configuration_without_starting(tmp_path):
 
 
 @pytest.mark.gate
-def test_declining_the_confirmation_prompt_changes_nothing():
-    words = "server", "remove", "beta"
-    with socket.create_server(("127.0.0.1", 0)) as pool:
-        keys, terminal = pty.openpty()
-        os.write(keys, b"n\n")
-        url = f"http://127.0.0.1:{pool.getsockname()[1]}"
-        command = [sys.executable, "-m", "licraft", *words, "--server", url]
-        done = subprocess.run(command, stdin=terminal, stderr=terminal, timeout=60, check=False)
-        os.close(terminal)
-        said = b""
-        while b"nothing was changed" not in said:
-            said += os.read(keys, 4096)
-        os.close(keys)
-        assert done.returncode == 1
-        assert b"[y/N]" in said
-        pool.setblocking(False)
-        with pytest.raises(BlockingIOError):
-            pool.accept()
+@pytest.mark.parametrize(("answer", "status"), [(b"n\n", 1), (b"\n", 1), (b"y\n", 0)])
+def test_only_yes_at_the_prompt_lets_a_command_go_on(tmp_path, answer, status):
+    (tmp_path / "alpha.yaml").touch()
+    keys, terminal = pty.openpty()
+    os.write(keys, answer)
+    command = [sys.executable, "-m", "licraft", "pool", "allow-empty", "--dir", str(tmp_path)]
+    done = subprocess.run(command, stdin=terminal, stderr=terminal, timeout=60, check=False)
+    os.close(terminal)
+    said = b""
+    while b"[y/N]" not in said:
+        said += os.read(keys, 4096)
+    os.close(keys)
+    assert b"grants the old pool's seats again" in said
+    assert (done.returncode, (tmp_path / "allow-empty").exists()) == (status, status == 0)
+
+
+def test_without_a_terminal_the_refusal_names_the_consequence_and_the_option(tmp_path):
+    (tmp_path / "alpha.yaml").touch()
+    words = ["pool", "allow-empty", "--dir", str(tmp_path)]
+    refused = CliRunner().invoke(cli, words, input="y\n")
+    assert (refused.exit_code, (tmp_path / "allow-empty").exists()) == (1, False)
+    assert "grants the old pool's seats again" in refused.stderr
+    assert "use --yes" in refused.stderr
+    assert CliRunner().invoke(cli, [*words, "--yes"]).exit_code == 0
+    assert (tmp_path / "allow-empty").exists()
