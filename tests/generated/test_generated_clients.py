@@ -33,9 +33,9 @@ TOOLS = {
     "node": "Node.js",
     "nswag": "npm install --global nswag",
     "openapi-generator-cli": "pip install openapi-generator-cli",
-    "openapi-python-client": "pip install openapi-python-client",
     "openapi-typescript": "npm install --global openapi-typescript openapi-fetch",
     "tsc": "npm install --global typescript @types/node@26",
+    "uv": "pip install uv",
 }
 """How to install each tool."""
 
@@ -46,6 +46,12 @@ TOOL_ENVIRONMENT = {
     "JAVA_TOOL_OPTIONS": "-XX:TieredStopAtLevel=1 -XX:+UseSerialGC",
 }
 """Variables that keep the tools from contacting other hosts, and make them start quickly."""
+
+INSTALL_PYTHON_GENERATOR = f"""
+    uv venv --quiet --python {sys.executable} generator
+    uv pip install --quiet --system-certs --python generator openapi-python-client==0.29.1
+    """
+"""It gets an environment of its own, because it does not accept licraft's version of httpx yet."""
 
 
 @dataclass(frozen=True)
@@ -102,7 +108,7 @@ LANGUAGES = {
         java -cp "$JAR:built" Seat
         """,
     ),
-    "Python": Language("seat.py", "openapi-python-client", "python seat.py"),
+    "Python": Language("seat.py", "uv", "python seat.py"),
     "TypeScript": Language(
         "seat.ts",
         "openapi-typescript tsc node",
@@ -145,7 +151,12 @@ def generate(language: str, pool: ServerPool, folder: Path) -> dict[str, str]:
         "HOME": str(folder),
         "JAR": generator_jar(),
     }
-    done = run(generator_command(language), folder, environ)
+    command = generator_command(language)
+    if language == "Python":
+        done = run(INSTALL_PYTHON_GENERATOR, folder, {**os.environ, "PATH": PATH})
+        assert done.returncode == 0, done.stderr[-3000:]
+        command = f"generator/bin/{command.lstrip()}"
+    done = run(command, folder, environ)
     assert done.returncode == 0, done.stdout[-3000:] + done.stderr[-3000:]
     return environ | {"LICRAFT_SERVER": pool.urls["alpha"], "LICRAFT_TOKEN": pool.client}
 
