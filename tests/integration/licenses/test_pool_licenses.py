@@ -193,7 +193,7 @@ def test_b11_b12_b25_b26_a_code_is_added_at_any_server_and_deployed_by_its_crite
     assert " cam " in shown[3]
     # A code for a newer version that reduces the seats prints a warning.
     newer = old_code(pool.vendor, feature="cam", count=2, id="cam-2", version="2026 SP1")
-    said = pool.licraft("license", "add-code", newer, at=second)
+    said = pool.licraft("license", "add-code", newer, "--yes", at=second)
     assert said.stderr == (
         "licraft: cam: 6 seats now, 2 with this code\n"
         "licraft: cam: with this code, version 2026 SP1 instead of any version\n"

@@ -104,7 +104,7 @@ def test_a_binding_to_another_key_is_named_as_the_cause_of_lost_seats(pool, tmp_
     compared = pool.licraft("license", "diff", str(file)).stdout
     assert f"cad: code {code.id} is bound to the key of another pool" in compared
     assert f"{code.pool_key[:8]}..." in compared
-    installed = pool.licraft("license", "install", str(file), "--force").stderr
+    installed = pool.licraft("license", "install", str(file), "--force", "--yes").stderr
     assert "cad is bound to the key of another pool: 30 seats cannot be used" in installed
 
 

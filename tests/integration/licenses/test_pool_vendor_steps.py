@@ -66,7 +66,8 @@ def test_a_new_key_keeps_the_terms_and_the_register_notices_copies(make_pool):
     (home / "vendor.pub").write_text(old.read_text() + new.read_text())
     pool.processes["alpha"].process.send_signal(signal.SIGHUP)
     code = run("vendor reissue --key new/vendor.key --old-pub old.pub").stdout
-    wait_for(lambda: pool.licraft("license", "add-code", code).returncode == 0, 30, "the reload")
+    add = ("license", "add-code", code, "--yes")  # Applications with only the old key lose seats.
+    wait_for(lambda: pool.licraft(*add).returncode == 0, 30, "the reload")
     assert count_proved_seats(pool, old, new) == count_proved_seats(pool, new, old) == 2
     with Client(pool.urls["alpha"], pool.client, vendor_key=new) as client:
         seat = client.checkout("cad")

@@ -65,8 +65,7 @@ def test_vendor_file_replaces_only_its_own_seats_and_warns_of_reductions(make_po
     ]
     assert seats() == {"cad": 170, "flow": 5}
     assert pool.licraft("exec", "cad", "--", "true", token=pool.client).returncode == 0
-    # The first vendor continues with its number 2. In a script, the file is installed with a
-    # warning.
+    # The first vendor continues with its number 2. A script needs --yes to lose seats.
     said = install("cad.lic", pool.license_text({"cad": 100}, sequence=2))
     assert (said.returncode, "use --yes" in said.stderr, seats()["cad"]) == (1, True, 170)
     said = install("cad.lic", pool.license_text({"cad": 100}, sequence=2), "--yes")

@@ -79,7 +79,8 @@ def test_the_samples_run_under_each_license_model_in_turn(samples):
     (pool.directory / "request.txt").write_text(samples.licraft("license", "request"))
 
     def install(id: str, terms: str):
-        samples.licraft("license", "add-code", samples.sell(id, f"{terms} --pool-key request.txt"))
+        code = samples.sell(id, f"{terms} --pool-key request.txt")
+        samples.licraft("license", "add-code", code, "--yes")
 
     install("floating", "--feature cad --count 1")
     assert set(samples.run()) == {f"license: pool\n{WORK}"}

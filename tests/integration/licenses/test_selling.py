@@ -134,7 +134,7 @@ def test_install_accepts_what_the_vendor_sent(pool, kind, form):
         mail.add_alternative(f"<html>{text[:99]}<wbr>{text[99:]}</html>", subtype="html")
     reply = f"{letter}\n{indent(pool.license().text, '> ')}"
     texts = {"plain": text, "letter": letter.encode("cp1252"), "reply": reply}
-    run("license install -", texts.get(form, mail.as_bytes()))
+    run("license install --yes -", texts.get(form, mail.as_bytes()))
     assert installed_ids(pool) == ({id, "old"} if kind == "file" else {id, *before})
 
 
@@ -144,7 +144,7 @@ def test_a_file_whose_number_was_used_up_is_installed_with_the_suggested_command
     Path("next file.lic").write_text(text)
     run(f"license install {added}")
     refusal = run("license install 'next file.lic'", status=4).stderr
-    run(refusal.split("`licraft ")[1].partition("`")[0])
+    run(refusal.split("`licraft ")[1].partition("`")[0] + " --yes")
     assert installed_ids(pool) == {"a", "b"}
 
 
