@@ -253,7 +253,7 @@ class CheckoutRequester:
         try:
             checkouts = await self._try_servers_until_granted(run)
             server = pending.server(checkouts[0].url)
-            server.may_hold_seats = False
+            server.account_for_seats()
             run.kept_id = server.build_request().id
             is_from_site = checkouts[0].url in self._server_selector.site_urls
             if pending.referral.denial and not is_from_site and request.id in self._used_ids:
@@ -400,7 +400,7 @@ class CheckoutRequester:
                     except NotLicensed as denial:
                         pending.skip_feature(url, denial)
                         continue
-                server.may_hold_seats = False
+                server.account_for_seats()
                 if isinstance(granted, Denied) and granted.use_parent:
                     selector.update_server_list(extract_server_list(outcome), url)
                     selector.mark_site(url)
@@ -456,7 +456,7 @@ class CheckoutRequester:
             return replace(again, sent_at=outcome.sent_at)
         except BaseException:
             if gate.owner is not None:
-                attempt.pending.server(gate.owner).may_hold_seats = True
+                attempt.pending.server(gate.owner).abandon_request()
             raise
 
     async def _accept_grant(
@@ -499,7 +499,7 @@ class CheckoutRequester:
             denial.count = each.count
             denial.server = url
             self._checkout_manager.check_in_in_background([each.token for each in granted], url)
-            server.may_hold_seats = False
+            server.account_for_seats()
             raise
         current = granted
         if self._clock() - sent_at > min(each.heartbeat for each in granted):

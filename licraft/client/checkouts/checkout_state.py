@@ -21,8 +21,9 @@ Invariants:
 1. A server that is SILENT or RENEWING gets no further attempt from a round.
 2. A server that is not IDLE, or that `may_hold_seats`, keeps the ID of its request. Only the
    checkin of its seats (`replace_id`) changes that. Otherwise, its seats could not be found again.
-3. `may_hold_seats` is set by every outcome that leaves a grant possible. It is cleared only when
-   the seats are accounted for: they were denied, checked in, or given to the application.
+3. `may_hold_seats` is set whenever a request ends (`record_outcome`) or is canceled after it was
+   sent (`abandon_request`). Only `account_for_seats` clears it, once the seats were denied, checked
+   in, or given to the application.
 4. A request whose ID may have been executed anywhere is sent as a `retry`.
 5. The cleanup never checks in the ID of the application's checkout. The pool would record that the
    ID has ended, and the application would lose its seats in the next failover. Only the pool can
@@ -128,6 +129,14 @@ class ServerProgress(Struct):
         self.is_tried = self.may_hold_seats = True
         if self.phase is ServerPhase.IDLE:
             self.phase = ServerPhase.ACTIVE
+
+    def abandon_request(self) -> None:
+        """Note that nobody will read the response to the open request, which may be a grant."""
+        self.may_hold_seats = True
+
+    def account_for_seats(self) -> None:
+        """Note that the seats were denied, checked in, or given to the application."""
+        self.may_hold_seats = False
 
     def mark_silent(self) -> None:
         """Note that the open request gets no response."""
@@ -350,11 +359,11 @@ class PendingCheckout:
             self.hand_over(failure.url)
         elif is_direct or not self.may_be_executed(failure.url):
             # Behind a load balancer, the refusal says nothing about the other servers.
-            self.server(failure.url).may_hold_seats = False
+            self.server(failure.url).account_for_seats()
 
     def reject_grant(self, failure: RetryableFailure) -> None:
         """Record that a server granted unusable seats, which are being checked in."""
-        self.server(failure.url).may_hold_seats = False
+        self.server(failure.url).account_for_seats()
         self.replace_id(failure.url)
         self.record_failure(failure)
 

@@ -96,6 +96,26 @@ class CheckoutStateMachine(RuleBasedStateMachine):
 
     @precondition(list_waiting)
     @rule(pick=picks)
+    def deny(self, pick):
+        url = self.receive(pick)
+        self.pending.server(url).account_for_seats()
+        self.unknown.pop(url, None)
+        self.end_attempt(url)
+
+    @precondition(list_waiting)
+    @rule(pick=picks)
+    def cancel(self, pick):
+        waiting = self.list_waiting()
+        url = waiting[pick % len(waiting)]
+        server = self.pending.server(url)
+        server.end_silence(was_active=url in self.responded)
+        server.abandon_request()
+        self.silent.discard(url)
+        self.unknown[url] = self.open[url]
+        self.end_attempt(url)
+
+    @precondition(list_waiting)
+    @rule(pick=picks)
     def grant_late(self, pick):
         url = self.receive(pick)
         self.pending.server(url).begin_renewal()
@@ -146,6 +166,9 @@ MUTANTS = [
     Mutant("a server gets a new ID", {(ServerProgress, "is_bound"): property(lambda _: False)}),
     Mutant(
         "a retry is not marked", {(PendingCheckout, "mark_maybe_executed"): lambda self, url: None}
+    ),
+    Mutant(
+        "a canceled request is forgotten", {(ServerProgress, "abandon_request"): lambda self: None}
     ),
     Mutant(
         "the kept ID is checked in",
