@@ -61,7 +61,6 @@ A `Register` records each sale in a CSV file, and creates renewals and upgrades:
 ('Acme', '2100-01-01', ('order-9',))
 """
 
-import sys
 import warnings
 from collections.abc import Callable
 from datetime import UTC, datetime
@@ -69,7 +68,7 @@ from functools import wraps
 
 from licraft.core.licenses.license import LicenseCode, LicenseFile
 from licraft.errors import LicenseError
-from licraft.licensing import codes, keys, license_file, pasted_text, quoting, typo_locator
+from licraft.licensing import codes
 from licraft.licensing.codes import read_code
 from licraft.licensing.keys import (
     VendorPrivateKey,
@@ -124,14 +123,3 @@ def _wrap_with_license_warnings[**Terms](make: Callable[Terms, str]) -> Callable
 
 make_code = _wrap_with_license_warnings(codes.make_code)
 sign_payload = _wrap_with_license_warnings(codes.sign_payload)
-
-# `licraft.vendor` was a package in version 0.1.0, so keep its submodules importable.
-for _name, _module in {
-    "codes": codes,
-    "keys": keys,
-    "license_file": license_file,
-    "mending": typo_locator,
-    "paste": pasted_text,
-    "wording": quoting,
-}.items():
-    sys.modules[f"{__name__}.{_name}"] = globals()[_name] = _module

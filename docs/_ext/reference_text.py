@@ -26,9 +26,8 @@ from licraft.api.metrics import disk_metrics, site_metrics
 from licraft.api.metrics import server_metrics as metrics
 from licraft.api.openapi.document import build_openapi_document
 from licraft.api.routes import ROUTES
-from licraft.cli.legacy_names import OLD_COMMANDS, OLD_OPTIONS
 from licraft.cli.main import HELP_SECTIONS, cli
-from licraft.config.loading import ENV_NAMES_BY_KEY
+from licraft.config.loading import VARIABLE_BY_KEY
 from licraft.config.settings import ConfigSection, Settings
 from licraft.util.field_docstrings import read_field_docstrings
 
@@ -132,14 +131,6 @@ def describe_commands() -> Iterator[str]:
             yield f".. click:: {source}\n   :prog: licraft {name}\n   :nested: full"
 
 
-def describe_old_names() -> Iterator[str]:
-    """Yield a table of the renamed commands and options."""
-    rows = [(f"`{old}`", f"`{new}`") for old, new in OLD_COMMANDS.items()]
-    for command, options in OLD_OPTIONS.items():
-        rows += [(f"`{command} --{old}`", f"`{command} --{new}`") for old, new in options.items()]
-    yield _table(("Old", "New"), rows)
-
-
 # Configuration
 
 
@@ -192,8 +183,8 @@ def describe_configuration() -> Iterator[str]:
             notes.append(f"Required in `{section}`." if section else "Required.")
         if key.default:
             notes.append(f"Default: `{key.default}`.")
-        if variables := ENV_NAMES_BY_KEY.get(key.name):
-            notes.append(f"Environment variable: `{variables[0]}`.")
+        if variable := VARIABLE_BY_KEY.get(key.name):
+            notes.append(f"Environment variable: `{variable}`.")
         yield f".. confval:: {key.name}\n\n   {key.description}\n\n   {' '.join(notes)}"
 
 
@@ -365,7 +356,6 @@ def describe_metrics() -> Iterator[str]:
 GENERATORS = {
     "alerts": describe_alerts,
     "commands": describe_commands,
-    "old-names": describe_old_names,
     "configuration": describe_configuration,
     "endpoints": describe_endpoints,
     "schemas": describe_schemas,

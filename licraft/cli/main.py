@@ -21,7 +21,6 @@ from licraft.cli.common.parameters.repeated_options import check_command_line
 from licraft.cli.common.terminal.errors import OK, CommandError, exit_with_error
 from licraft.cli.common.terminal.help_text import prepare_help
 from licraft.cli.common.terminal.messages import tolerate_unencodable_output
-from licraft.cli.legacy_names import OLD_COMMANDS, OLD_GROUPS, translate_legacy_names
 from licraft.cli.platforms import explain_unavailable
 from licraft.util.portable.shells import expand_file_arguments, use_utf8_for_redirected_output
 
@@ -92,6 +91,7 @@ _SUGGESTIONS = {
     "install": "license install",
     "keygen": "vendor keygen",
     "drain": "server drain",
+    "checkin": "revoke",
     "checkouts": "holders",
     "who": "holders",
     "backup": "pool save",
@@ -181,11 +181,9 @@ class LazyCommandGroup(click.Group):
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
-        """Look up a command by its current or legacy name, and suggest a correction for a typo."""
-        args, options = translate_legacy_names(args)
+        """Look up a command by its name, and suggest a correction for a typo."""
         ctx.meta["licraft.args"] = args
-        ctx.token_normalize_func = lambda word: options.get(word, word)
-        meant = {name: name for name in COMMANDS} | OLD_GROUPS | OLD_COMMANDS | _SUGGESTIONS
+        meant = {name: name for name in COMMANDS} | _SUGGESTIONS
         mistyped = args[0] not in COMMANDS and not ctx.resilient_parsing
         if mistyped and (near := get_close_matches(args[0], meant, 1)):
             ctx.fail(f"No such command '{args[0]}'. Did you mean '{meant[near[0]]}'?")

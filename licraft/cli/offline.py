@@ -38,7 +38,7 @@ from licraft.util.file_kinds import FileKind
 from licraft.util.value_parsing import parse_duration
 
 if TYPE_CHECKING:
-    from licraft.offline.saved_seats import OfflineSeatStore, SeatFileStatus
+    from licraft.offline.saved_seats import SavedSeats, SeatFileStatus
     from licraft.offline.ticket import Ticket
     from licraft.schema.checkouts import FeatureCount
     from licraft.schema.offline import OfflineSeat, OfflineView
@@ -343,9 +343,7 @@ def request(
 
     program = new_client_identity()
     names = str(program["user"]), str(program["host"])
-    text = by_hand.create_request_text(
-        _open_offline_store(), feature, days, count, version or "", *names
-    )
+    text = by_hand.ask(_open_offline_store(), feature, days, count, version or "", *names)
     _print_transfer_code(text, as_json, "answer", "on a machine that can reach the pool")
 
 
@@ -447,10 +445,10 @@ def _trim_transfer_code(text: str) -> str:
     return text
 
 
-def _open_offline_store() -> OfflineSeatStore:
-    from licraft.offline.saved_seats import OfflineSeatStore
+def _open_offline_store() -> SavedSeats:
+    from licraft.offline.saved_seats import SavedSeats
 
-    return OfflineSeatStore()
+    return SavedSeats()
 
 
 async def _refresh_local_seats(pool_options: PoolOptions) -> list[SeatFileStatus]:

@@ -23,8 +23,7 @@ HTTP connection), `liveness` (TCP-level detection of dead hosts) and `answers` (
 error classification). `proofs/` verifies that the vendor licensed the pool. `admin/` has the
 monitoring and admin methods, and `local/` manages offline, node-locked and trial seats.
 
-The names in `__all__` are public, and all modules are internal. `old_paths` keeps the modules
-importable by the names that they had in earlier releases.
+The names in `__all__` are public, and all modules are internal.
 
 This package imports h11 and msgspec, but no server code. It imports cryptography only if the
 application passes a `vendor_key`. `clients/python` builds it as a standalone distribution for
@@ -32,9 +31,7 @@ Python 3.11 and later.
 """
 
 import logging
-from typing import TYPE_CHECKING
 
-from licraft.client import old_paths
 from licraft.client.async_client import AsyncClient, AsyncSeat, AsyncSeats
 from licraft.client.checkouts.validity import SeatState
 from licraft.client.clock import Clock, boottime
@@ -96,8 +93,3 @@ def machine_id() -> str:
     from licraft.offline.machine_id import read_machine_id
 
     return read_machine_id()
-
-
-old_paths.install()
-if not TYPE_CHECKING:  # Type checkers would otherwise accept any misspelled name.
-    __getattr__ = old_paths.import_moved_module

@@ -45,14 +45,14 @@ from licraft.client.callbacks import (
     report_callback_error,
     warn_at_call_site,
 )
-from licraft.client.checkouts.checkout import (
-    CheckoutRequester,
+from licraft.client.checkouts.checkout import CheckoutRequester
+from licraft.client.checkouts.checkout_requests import (
     Wish,
+    acceptable_seat_counts,
     build_multi_feature_request,
     build_single_feature_request,
     requested_seat_counts,
 )
-from licraft.client.checkouts.checkout_requests import acceptable_seat_counts
 from licraft.client.checkouts.crash_recovery import CrashRecovery
 from licraft.client.checkouts.held_seats import LOCAL, CheckoutManager
 from licraft.client.checkouts.pool_router import PoolLink, PoolRouter
@@ -94,7 +94,6 @@ T = TypeVar("T")
 
 MAX_CLIENT_CHECKOUTS = 10_000
 """The maximum number of checkouts that one client can hold."""
-MAX_SEATS = MAX_CLIENT_CHECKOUTS  # Its released name.
 _IDEMPOTENT_PATHS = ("/v1/offline", "/v1/bookings")
 """Changes below these paths count once, whichever servers they are sent to."""
 _inherited_from_parent: list[object] = []
@@ -960,8 +959,3 @@ class AsyncClient(AsyncOfflineMethods):
 
     def __repr__(self) -> str:
         return f"<{type(self).__name__} {self._pools!r}: {sum(map(len, self._managers))} seats>"
-
-
-# Names that earlier releases exported.
-Checkout = AwaitableCheckout
-client_info = build_client_info

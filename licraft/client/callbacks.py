@@ -116,7 +116,6 @@ class CallbackDispatcher:
         _current_dispatcher.set(self)
 
     def _start_thread(self) -> None:
-        # Keep the thread name of earlier releases, because applications may rely on it.
         thread = threading.Thread(target=self._run_worker, name="licraft-on-lost", daemon=True)
         thread.start()
         self._threads.append(thread)

@@ -103,7 +103,3 @@ async def _fetch_queue_position(
     if own.reason in NON_COMPETING_REASONS:
         usual_s = None
     return QueuePosition(own.place, own.reason, own.ahead), usual_s
-
-
-# Names that earlier releases exported.
-place_told = report_queue_position

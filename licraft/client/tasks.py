@@ -84,8 +84,3 @@ async def race_for_first_result(
                     return result
     finally:
         await end(running)
-
-
-# Names that earlier releases exported.
-any_within = wait_for_any_task
-first_of = race_for_first_result

@@ -34,35 +34,24 @@ _YAML_VALUED_KEYS = (
 """Numeric and boolean keys, whose environment variables are parsed as YAML."""
 
 
-_IRREGULAR_VARIABLE_NAMES = {"server": ("LICRAFT_SERVER_NAME", "LICRAFT_SERVER")}
-"""Environment variables whose names are not derived from their configuration key.
+def _name_variable(key: str) -> str:
+    """Return the environment variable that overrides a configuration key.
 
-The preferred name comes first. The older name LICRAFT_SERVER is easily confused with
-LICRAFT_SERVERS, which commands and clients use to find a pool.
-"""
-
-
-def _list_env_names_for_key(key: str) -> tuple[str, ...]:
-    """Return the names of the environment variables that override a configuration key.
-
-    For example, LICRAFT_API_LISTEN overrides `api.listen`.
+    For example, LICRAFT_API_LISTEN overrides `api.listen`. The exception is `server`, because
+    `licraft exec` sets LICRAFT_SERVER, and it is easily confused with LICRAFT_SERVERS.
     """
-    return _IRREGULAR_VARIABLE_NAMES.get(key, (f"LICRAFT_{key.replace('.', '_').upper()}",))
+    return "LICRAFT_SERVER_NAME" if key == "server" else f"LICRAFT_{key.replace('.', '_').upper()}"
 
 
-PER_SERVER_VARIABLES = frozenset(
-    name for key in _PER_SERVER_KEYS for name in _list_env_names_for_key(key)
-)
+PER_SERVER_VARIABLES = frozenset(map(_name_variable, _PER_SERVER_KEYS))
 """Environment variables that fit only one server. Unset them when launching several servers."""
 
-ENV_NAMES_BY_KEY = {
-    key: _list_env_names_for_key(key) for key in (*_PER_SERVER_KEYS, *_POOL_WIDE_KEYS)
-}
+VARIABLE_BY_KEY = {key: _name_variable(key) for key in (*_PER_SERVER_KEYS, *_POOL_WIDE_KEYS)}
 
 
 def list_env_overrides(environ: Mapping[str, str]) -> list[str]:
     """Return the names of the variables in `environ` that override a configuration key."""
-    return [name for names in ENV_NAMES_BY_KEY.values() for name in names if environ.get(name)]
+    return [name for name in VARIABLE_BY_KEY.values() if environ.get(name)]
 
 
 def load_settings(path: Path, environ: Mapping[str, str]) -> Settings:
@@ -117,10 +106,9 @@ def _apply_env_overrides(
     """
     origin = {}
     for key in (*_POOL_WIDE_KEYS, *_PER_SERVER_KEYS):
-        variable = next((name for name in _list_env_names_for_key(key) if environ.get(name)), "")
-        if not variable:
+        variable = VARIABLE_BY_KEY[key]
+        if not (text := environ.get(variable)):
             continue
-        text = environ[variable]
         *sections, last = path = tuple(key.split("."))
         section = document
         for name in sections:

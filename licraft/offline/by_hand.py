@@ -6,7 +6,8 @@ The checkout period starts when the request is created, no matter how long the e
 from __future__ import annotations
 
 from licraft.errors import TextError
-from licraft.offline.saved_seats import ASKED_SUFFIX, OfflineSeatStore, SavedSeat
+from licraft.offline.saved_seats import SavedSeat, SavedSeats
+from licraft.offline.storage_directory import ASKED_SUFFIX
 from licraft.offline.text_exchange import (
     RequestPayload,
     decode_id,
@@ -19,8 +20,8 @@ from licraft.offline.ticket import Ticket, extract_ticket_text, parse_ticket
 from licraft.offline.trusted_time import TrustedTime
 
 
-def create_request_text(
-    files: OfflineSeatStore,
+def ask(
+    files: SavedSeats,
     feature: str,
     days: float | None = None,
     count: int = 1,
@@ -44,7 +45,7 @@ def create_request_text(
     )
 
 
-def accept(files: OfflineSeatStore, text: str) -> SavedSeat:
+def accept(files: SavedSeats, text: str) -> SavedSeat:
     """Save the offline seats that the pool granted to this air-gapped machine.
 
     The pool's response is either a short text for typing or a full signed ticket. Raises TextError
@@ -94,7 +95,3 @@ def _ticket_from_short_response(text: str, pending_seat: SavedSeat) -> Ticket | 
 def _ticket_from_long_response(text: str, pending_seat: SavedSeat) -> Ticket | None:
     ticket, _, _ = parse_ticket(text)
     return ticket if ticket.id == pending_seat.ticket.id else None
-
-
-# Names that earlier releases exported.
-ask = create_request_text

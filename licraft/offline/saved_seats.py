@@ -50,8 +50,8 @@ from licraft.offline.fingerprint import (
 )
 from licraft.offline.license_files import MAX_FILE_BYTES, read_regular_file
 from licraft.offline.proof_dates import advance_to_day
-from licraft.offline.storage_directory import ASKED_SUFFIX as ASKED_SUFFIX
 from licraft.offline.storage_directory import (
+    ASKED_SUFFIX,
     HELD_SUFFIX,
     RETURNING_SUFFIX,
     SEAT_SUFFIX,
@@ -191,7 +191,7 @@ class SeatLocks:
                 _unlock_file(file)
 
 
-class OfflineSeatStore:
+class SavedSeats:
     """The store of offline seat files in this user's offline directory."""
 
     def __init__(self, clock: Clock | None = None) -> None:
@@ -589,9 +589,3 @@ def _unlock_file(file: IO[bytes]) -> None:
         import fcntl
 
         fcntl.flock(file, fcntl.LOCK_UN)
-
-
-# Names that earlier releases exported.
-SeatHere = SeatFileStatus
-Places = SeatLocks
-SavedSeats = OfflineSeatStore

@@ -26,11 +26,12 @@ from licraft.client import (
 )
 from licraft.client.argument_validation import SeatCallbacks, collect_callbacks
 from licraft.client.checkouts.alternatives import choose_denial
-from licraft.client.checkouts.checkout import (
+from licraft.client.checkouts.checkout_requests import (
     build_multi_feature_request,
     build_single_feature_request,
+    list_choices,
+    required_terms,
 )
-from licraft.client.checkouts.checkout_requests import list_choices, required_terms
 from licraft.client.checkouts.seats import HeldCheckout
 from licraft.client.client_info import build_client_info
 from licraft.client.decorator import given_arguments

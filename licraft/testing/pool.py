@@ -31,6 +31,7 @@ from licraft.schema.checkouts import (
     HeartbeatRequest,
     HeartbeatResult,
 )
+from licraft.schema.features import FeatureView
 from licraft.schema.problems import Problem
 from licraft.server.config import ServerConfig, UpdateSource
 from licraft.server.consensus.replicated_state import ReplicatedState
@@ -39,7 +40,6 @@ from licraft.server.sites.uplink.parent_client import ParentError, ParentTranspo
 from licraft.system.ldap.messages import Directory
 from licraft.system.notifications import NotificationChannel
 from licraft.testing.clock import ManualClock
-from licraft.testing.in_process_server import InProcessServer
 from licraft.testing.loop import VirtualLoop
 from licraft.testing.price_codes import PriceCode
 from licraft.testing.raft.simulated_log import SimulatedRaftEngine, SimulatedRaftLog
@@ -54,6 +54,14 @@ def scratch() -> tempfile.TemporaryDirectory[str]:
     """Return a temporary directory for a pool's files, on an in-memory file system if possible."""
     memory = _TMPFS if os.access(_TMPFS, os.W_OK) else None
     return tempfile.TemporaryDirectory(prefix="licraft-pool-", dir=memory)
+
+
+class InProcessServer(LicenseServer):
+    """A license server of an `InProcessPool`."""
+
+    def feature(self, name: str) -> FeatureView | Problem:
+        """Call the server's `GET /v1/features/{name}` handler directly, without HTTP."""
+        return self.admin.views.get_feature(name)
 
 
 class InProcessPool:

@@ -13,7 +13,7 @@ from support.real.activation import ActivationVendor
 from activation.world import DAY_S, HOUR_S, World
 from licraft.client import NotLicensed
 from licraft.errors import InvalidRequest
-from licraft.offline.saved_seats import OfflineSeatStore
+from licraft.offline.saved_seats import SavedSeats
 from licraft.testing.loop import run_virtual
 
 PRO = {"options": {"edition": "pro"}}
@@ -91,7 +91,7 @@ async def test_a_failure_without_a_wait_leaves_time_for_a_later_run(world):
 async def test_an_unwritable_directory_causes_no_wait(world):
     world.service = "hung"
     world.sleep(DAY_S)
-    with patch.object(OfflineSeatStore, "save", side_effect=InvalidRequest("the disk is full")):
+    with patch.object(SavedSeats, "save", side_effect=InvalidRequest("the disk is full")):
         assert await measure_s(world, world.run()) == 0
 
 
@@ -99,7 +99,7 @@ async def test_an_unwritable_directory_causes_no_wait(world):
 async def test_a_full_disk_does_not_keep_a_canceled_key_running(world):
     world.command("cancel 1")
     world.sleep(DAY_S)
-    with patch.object(OfflineSeatStore, "save", side_effect=InvalidRequest("the disk is full")):
+    with patch.object(SavedSeats, "save", side_effect=InvalidRequest("the disk is full")):
         await world.run(hold_s=10)
         assert (await world.run()).startswith("stopped")
 
@@ -107,7 +107,7 @@ async def test_a_full_disk_does_not_keep_a_canceled_key_running(world):
 @activated()
 async def test_a_ticket_that_cannot_be_saved_is_used_until_a_refund(world):
     world.sleep(31 * DAY_S)
-    with patch.object(OfflineSeatStore, "save", side_effect=InvalidRequest("the disk is full")):
+    with patch.object(SavedSeats, "save", side_effect=InvalidRequest("the disk is full")):
         async with world.open_client() as client, client.checkout("cad") as seat:
             world.clock_error_s = -400 * DAY_S
             await world.work(31 * DAY_S, seat)
@@ -122,7 +122,7 @@ async def test_a_ticket_that_cannot_be_saved_is_used_until_a_refund(world):
 @activated()
 async def test_a_ticket_in_memory_ends_on_time_and_with_its_process(world):
     world.sleep(31 * DAY_S)
-    with patch.object(OfflineSeatStore, "save", side_effect=InvalidRequest("the disk is full")):
+    with patch.object(SavedSeats, "save", side_effect=InvalidRequest("the disk is full")):
         async with world.open_client() as client, client.checkout("cad") as seat:
             world.service = "down"
             assert "is not available" in await world.run()
@@ -142,7 +142,7 @@ async def test_a_ticket_in_memory_keeps_its_limit_of_programs(world):
     world.vendor.init("--feature cad --product one --option edition=one --option share_limit=1")
     world.command("sell 2 --renews 1 --product one")
     world.sleep(31 * DAY_S)
-    with patch.object(OfflineSeatStore, "save", side_effect=InvalidRequest("the disk is full")):
+    with patch.object(SavedSeats, "save", side_effect=InvalidRequest("the disk is full")):
         async with world.open_client() as client, client.checkout("cad"):
             assert "other programs on this machine" in await world.run()
 

@@ -65,11 +65,7 @@ MAY_IMPORT: dict[str, tuple[str, ...]] = {
     "testing": (*_SERVER, "api", "client", "server"),
     "vendor": ("core.licenses.license", "errors", "licensing"),
     "pytest_fixtures": ("testing",),
-    # Released import paths, which only re-export.
-    "bookings": ("schema",),
-    "monitoring": ("schema",),
-    "pool_bodies": ("schema",),
-    "wire": ("core.seat_counts", "schema"),
+    "wire": ("schema",),
 }
 """What each package or top-level module may import from licraft. `cli` may import everything."""
 

@@ -134,7 +134,7 @@ class ScenarioPool:
         }
         self._holders: list[Holder] = []
         self._numbers = count()
-        pool_key = json.loads(pool.licraft("pool", "request", "--json").stdout)["pool_key"]
+        pool_key = json.loads(pool.licraft("license", "request", "--json").stdout)["pool_key"]
         codes = [
             make_code(
                 pool.vendor,

@@ -73,7 +73,7 @@ def csharp_fixture(place):
 def pool_fixture(make_pool):
     """One server with three seats of cad that it can prove."""
     pool = make_pool(servers=1, lease_s=SHORT_LEASE_S)
-    pool_key = json.loads(pool.licraft("pool", "request", "--json").stdout)["pool_key"]
+    pool_key = json.loads(pool.licraft("license", "request", "--json").stdout)["pool_key"]
     options = {"edition": "pro", "region": "eu"}
     code = make_code(pool.vendor, feature="cad", count=3, options=options, pool_key=pool_key)
     text = write_license_file(None, 1, [read_code(code, [pool.vendor.public])])

@@ -94,7 +94,7 @@ def client_environment(pool) -> dict[str, str]:
 def start_licensed_pool(make_pool, **options):
     """One server with five basic seats and one pro seat of cad, and one seat of sim."""
     pool = make_pool(servers=1, **options)
-    pool_key = json.loads(pool.licraft("pool", "request", "--json").stdout)["pool_key"]
+    pool_key = json.loads(pool.licraft("license", "request", "--json").stdout)["pool_key"]
     codes = [
         make_code(
             pool.vendor, feature=feature, count=count, options={"edition": e}, pool_key=pool_key

@@ -308,7 +308,10 @@ class Driver:
     def _poll_plan(self, session):
         """See whether an advance booking has started, as `licraft booking list` shows it."""
         pool, request = self.pool_of(session.server), session.request
-        views = {each.id: each for each in pool.server(pool.leader).bookings().bookings}
+        views = {
+            each.id: each
+            for each in pool.server(pool.leader).clients.bookings.list_bookings().bookings
+        }
         require(request.id in views, "an advance booking is gone", request)
         session.response, session.status = views[request.id], views[request.id].state
         if session.status == "booked":
@@ -350,17 +353,19 @@ class Driver:
             case v.Withdraw():
                 session.status = "ended"
                 if session.is_plan:
-                    return await server.end_booking(request.id)
+                    return await server.clients.bookings.end(request.id)
                 session.task.cancel()
             case v.MoveToFront():
                 return await server.admin.queue.move_to_front(f"client-{request.id}")
             case v.GiveBack():
                 session.status = "ended"
                 if ticket:
-                    return await server.return_offline(ticket.id, OfflineReturn(ticket.key))
-                return await server.end_booking(request.id)
+                    return await server.clients.offline.check_in(
+                        ticket.id, OfflineReturn(ticket.key)
+                    )
+                return await server.clients.bookings.end(request.id)
             case v.WriteOff():
-                refusal = await server.write_off(ticket.id)
+                refusal = await server.admin.change_handlers.write_off_offline_seats(ticket.id)
                 session.status = "offline" if isinstance(refusal, Problem) else "ended"
                 return refusal
             case v.Reduce():
@@ -446,7 +451,12 @@ class Driver:
 
         def are_freed():
             held = [
-                h for each in leaders for h in (*each.offline().seats, *each.bookings().bookings)
+                h
+                for each in leaders
+                for h in (
+                    *each.clients.offline.list_seats().seats,
+                    *each.clients.bookings.list_bookings().bookings,
+                )
             ]
             return all(each.until > now for each in held)
 
@@ -456,7 +466,7 @@ class Driver:
         pool = self.pool_of(name)
         others = [each for each in pool.names if each != name]
         if isinstance(outage, v.Drain):
-            await pool.server(name).drain(name, on=True)
+            await pool.server(name).admin.change_handlers.drain(name, on=True)
             await pool.advance(0.5)
         else:
             pool.crash(name)
@@ -471,7 +481,7 @@ class Driver:
         if is_watched:
             await self.while_down()
         if isinstance(outage, v.Drain):
-            await pool.server(name).drain(name, on=False)
+            await pool.server(name).admin.change_handlers.drain(name, on=False)
         else:
             self._start(name)
         for _ in range(6):

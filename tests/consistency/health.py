@@ -25,7 +25,7 @@ async def check_health(pool, server):
     }
     require(down == set(pool.names) - set(views), "wrong alerts about down servers", down)
     require(view.health.severity == worst, "wrong verdict in the web UI", view.health)
-    _check_status(view, server.features().features, worst)
+    _check_status(view, server.admin.views.list_features().features, worst)
     _check_check(view, views, pool.data_dir("checked.json"))
     text = await render_metrics(server)
     shown = re.findall(r'^licraft_alerts\{.*severity="(\w+)"', text, re.MULTILINE)

@@ -222,7 +222,7 @@ class Run(logging.Handler):
         """A pool is quiet if nobody waits, and no seat may have timed out since `before`."""
         if len(self.pool.running) < 3 or before[0].pending or self._list_timers(before):
             return
-        for each in self.pool.server(self.pool.leader).features().features:
+        for each in self.pool.server(self.pool.leader).admin.views.list_features().features:
             unused = {name: part.allocated - part.in_use for name, part in each.servers.items()}
             counts.check_idle_seats(before, each.feature, unused)
 

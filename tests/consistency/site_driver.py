@@ -80,7 +80,9 @@ class SiteDriver(Driver):
         server = self.leader(site)
         return tuple(
             (self._codes[code.code], inf if code.is_uncounted else code.count)
-            for code, view in zip(server.state.license.codes, server.license().codes, strict=True)
+            for code, view in zip(
+                server.state.license.codes, server.admin.views.get_license().codes, strict=True
+            )
             if view.status == "valid" and not code.price
         )
 

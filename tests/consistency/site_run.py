@@ -168,7 +168,11 @@ class SiteRun(Run):
             checks[PARENT].append(partial(_compare_holders, holders))
             checks[PARENT].append(partial(_compare_use_at_sites, driver.list_sites()))
         for site, own in checks.items():
-            own.append(partial(_compare_counts, site, driver.leader(site).features().features))
+            own.append(
+                partial(
+                    _compare_counts, site, driver.leader(site).admin.views.list_features().features
+                )
+            )
         return checks
 
     def _note_leases(self, state, operation):
@@ -203,7 +207,10 @@ class SiteRun(Run):
             await self._perform(v.Sleep(0, HEARTBEAT_S))
 
     def _list_unfilled_floors(self):
-        state, features = self.model.states[0], self.driver.leader(PARENT).features().features
+        state, features = (
+            self.model.states[0],
+            self.driver.leader(PARENT).admin.views.list_features().features,
+        )
         for site, each in product(state.sites, features):
             lease = self.driver.read_lease(site.name)
             leased = sum(seats for code, seats in lease if code.feature == each.feature)

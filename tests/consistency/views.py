@@ -81,7 +81,7 @@ class Reading:
 
     @cached_property
     def status(self):
-        return self.server.pool()
+        return self.server.admin.views.pool_status()
 
     def connect(self, **more):
         server = self.server
@@ -89,10 +89,10 @@ class Reading:
             pool=lambda: self.status,
             features=lambda *_: self.features,
             feature={each.feature: each for each in self.features}.get,
-            license=lambda *_: server.license(),
-            offline=lambda: server.offline().seats,
-            bookings=lambda: server.bookings().bookings,
-            rules=server.rules,
+            license=lambda *_: server.admin.views.get_license(),
+            offline=lambda: server.clients.offline.list_seats().seats,
+            bookings=lambda: server.clients.bookings.list_bookings().bookings,
+            rules=server.admin.views.list_rules,
             **more,
         )
 
@@ -141,7 +141,7 @@ class ViewReader:
         if not (informed := self.list_informed()):
             await exchange_reports(self.pool)
         server = self.pool.server(self._random.choice(informed or self.pool.running))
-        reading = Reading(server, server.features().features)
+        reading = Reading(server, server.admin.views.list_features().features)
         started = {name for name, each in server.state.servers.items() if each.state_name != "new"}
         stopped = started - set(self.pool.running)
         for each in reading.features:
@@ -166,7 +166,7 @@ class ViewReader:
 
     async def _read_web_ui(self, reading):
         """Follow the changes of features as the web UI does, but without a server's short cache."""
-        server, feed = reading.server, reading.server.followed_features
+        server, feed = reading.server, reading.server.admin.feature_changes
         feed._refreshed_s = -inf
         changes = await feed.changes_since(self._cursors.get(server, ""))
         known = {} if changes.whole else self._followed[server]
@@ -181,7 +181,7 @@ class ViewReader:
         text = wire.write_license(self.pool.sequence + 1, [self._spare_code])
         view, preview = (
             "the license preview",
-            await reading.server.preview_license(text, alone=True),
+            await reading.server.admin.change_handlers.preview_license(text, alone=True),
         )
         reading.listed[view] = set()
         for line in preview.lines:
@@ -326,7 +326,7 @@ def _read_history(reading):
     server = reading.server
     server.admin.history._due_s = server.clock.now()
     server.admin.history.tick()
-    history = server.history(1.5 / 60)
+    history = server.admin.history.recent_history(1.5 / 60)
     check_wording("history", history.begin)
     reading.listed["history"] = set()
     for name, series in history.features.items():
@@ -336,9 +336,9 @@ def _read_history(reading):
 
 async def _read_lmstat(reading):
     server, view = reading.server, reading.status
-    checkouts = await server.authorizations(None, None, None)
+    checkouts = await server.admin.views.list_checkouts(None, None, None)
     is_waiting = any(each.pool_waiting for each in reading.features)
-    queue = await server.queue() if is_waiting else QueueList([], 0, {}, [])
+    queue = await server.admin.queue.list_waiting() if is_waiting else QueueList([], 0, {}, [])
     connection = reading.connect(authorizations=lambda *_, **__: checkouts, queue=lambda *_: queue)
     selection = lmstat.LmstatSelection(everything=True)
     text = "\n".join(lmstat._build_pool_report(connection.client, view, selection))
@@ -362,7 +362,9 @@ async def _read_free(reading):
 async def _read_policy_preview(reading):
     """Preview a limit of one seat for each user, which lists those who hold more."""
     rules = [v.Rule("limit", each.feature, each=1) for each in reading.features]
-    preview = await reading.server.preview_policy(PolicyRequest(wire.write_policy(99, rules)))
+    preview = await reading.server.admin.policy_preview.preview(
+        PolicyRequest(wire.write_policy(99, rules))
+    )
     check_wording("the policy preview", "\n".join(each.detail for each in preview.doubts))
     is_down = any(each.state in ("down", "new") for each in reading.status.servers)
     require(is_down or not preview.missing, "holders are missing in the policy preview", preview)

@@ -5,7 +5,6 @@ from pathlib import Path
 from released import configuration
 
 from docs import reference
-from licraft import wire
 from licraft.api.protocol import ConnectionLimits
 from licraft.client import async_client
 from licraft.config import settings
@@ -13,20 +12,20 @@ from licraft.core.rules import membership
 from licraft.core.seats import pool_held_seats
 from licraft.core.site_records import sites
 from licraft.licensing import license_file
-from licraft.schema import offline
+from licraft.schema import fields, offline
 from licraft.server.seats import grants, wait_queue
 
 PAGE = Path(__file__).resolve().parents[2] / "docs/reference/capacity.rst"
 MOST = {
     "servers in a pool": settings.MAX_SERVERS,
     "license codes in a license file": license_file.MAX_CODES,
-    "bytes in a license file": wire.MAX_LICENSE_BYTES,
-    "seats in a license code": wire.MAX_COUNT,
+    "bytes in a license file": fields.MAX_LICENSE_BYTES,
+    "seats in a license code": fields.MAX_COUNT,
     "checkouts per server": grants.MAX_CHECKOUTS,
     "waiting requests per feature and server": wait_queue.MAX_QUEUE,
     "waiting requests per user and server": wait_queue.MAX_PER_USER,
     "connections per server": ConnectionLimits().connections,
-    "seconds that a request can wait for a seat": wire.MAX_WAIT_S,
+    "seconds that a request can wait for a seat": fields.MAX_WAIT_S,
     "checkouts per ``Client``": async_client.MAX_CLIENT_CHECKOUTS,
     "seats in one offline checkout": offline.MAX_OFFLINE_SEATS,
     "offline checkouts and bookings in a pool": pool_held_seats.MAX_POOL_HELD,

@@ -11,8 +11,8 @@ from released import commands, configuration, formats, http_api, modules, text
 
 def main() -> None:
     """Describe the interface as it is today."""
-    text.write("modules", modules.describe(text.read("modules")))
-    text.write("commands", commands.describe(text.read("commands")))
+    text.write("modules", modules.describe())
+    text.write("commands", commands.describe())
     text.write("http_api", http_api.describe())
     text.write("configuration", configuration.describe())
     formats.write_newest()

@@ -17,40 +17,10 @@ Entry = dict[str, Any]
 Manifest = dict[str, dict[str, Entry]]
 
 
-def describe(released: Manifest | None = None) -> Manifest:
-    """Describe every command, and the exit status of every error under `exit statuses`.
-
-    Legacy names are not listed anywhere, so those in `released` are described by the command that
-    they resolve to.
-    """
-    today = dict(_commands(cli, _root()))
-    for path, before in (released or {}).items():
-        if path.startswith("licraft "):
-            with contextlib.suppress(click.UsageError):  # There is no such command.
-                today[path] = _as_typed(path, before)
-    return {**today, "exit statuses": _statuses()}
-
-
-def _root() -> click.Context:
-    return click.Context(cli, info_name="licraft", **cli.context_settings)
-
-
-def _as_typed(path: str, before: dict[str, Entry]) -> dict[str, Entry]:
-    """Return the parameters of the command that a command line runs, including legacy spellings."""
-    context, words = _root(), path.split()[1:]
-    while words:
-        if not isinstance(context.command, click.Group):
-            context.fail(f"{words[0]} is an argument")
-        name, found, words = context.command.resolve_command(context, words)
-        context = click.Context(found, context, name, **found.context_settings)
-    meant = context.token_normalize_func or str
-    long = [each for names in before for each in names.split(", ") if each.startswith("--")]
-    parameters = {}
-    for names, entry in next(_commands(context.command, context))[1].items():
-        now = names.split(", ")
-        old = [each for each in long if each not in now and f"--{meant(each[2:])}" in now]
-        parameters[", ".join(now + old)] = entry
-    return parameters
+def describe() -> Manifest:
+    """Describe every command, and the exit status of every error under `exit statuses`."""
+    root = click.Context(cli, info_name="licraft", **cli.context_settings)
+    return {**dict(_commands(cli, root)), "exit statuses": _statuses()}
 
 
 def _commands(command: click.Command, context: click.Context) -> Iterator[tuple[str, Any]]:

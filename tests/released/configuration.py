@@ -146,7 +146,6 @@ VARIABLES: dict[str, list[str]] = {
     "LICRAFT_LOG_LEVEL": ["debug"],
     "LICRAFT_PEER_LISTEN": ["127.0.0.1:2"],
     "LICRAFT_POOL": ["other", "123"],
-    "LICRAFT_SERVER": ["beta"],
     "LICRAFT_TTL": ["90s", ""],
     "LICRAFT_USAGE_KEEP": ["400d"],
     "LICRAFT_USAGE_NAMES": ["false"],

@@ -23,7 +23,6 @@ from typing import Any
 from unittest import mock
 
 import httpx
-from licraft.vendor.codes import make_code
 from msgspec.structs import replace
 from support.network.loopback import free_ports
 from support.real.processes import POOL, ServerPool, wait_for
@@ -31,7 +30,8 @@ from support.real.processes import POOL, ServerPool, wait_for
 from licraft import __version__
 from licraft.cli.main import main
 from licraft.client import Client
-from licraft.offline.saved_seats import OfflineSeatStore
+from licraft.licensing.codes import make_code
+from licraft.offline.saved_seats import SavedSeats
 from licraft.server.seats.tokens import decode_trusted_token
 from licraft.vendor import read_code, write_license_file
 from released import earlier
@@ -208,7 +208,7 @@ class _Since:
 @contextlib.contextmanager
 def machine(folder: Path, wall_s: float) -> Iterator[None]:
     """Have commands run on the machine whose offline seats are in `folder`, at that time."""
-    clock, prepare = _Since(wall_s), OfflineSeatStore.__init__
+    clock, prepare = _Since(wall_s), SavedSeats.__init__
 
     class ShiftedDatetime(datetime):
         @classmethod
@@ -221,9 +221,7 @@ def machine(folder: Path, wall_s: float) -> Iterator[None]:
         mock.patch.dict(os.environ, {"LICRAFT_OFFLINE": str(folder), "LOGNAME": "root"}),
         mock.patch("licraft.offline.saved_seats.machine_fingerprint", return_value=MACHINE),
         mock.patch("licraft.offline.trusted_time.read_boot_id", return_value=f"at {wall_s}"),
-        mock.patch.object(
-            OfflineSeatStore, "__init__", lambda files, _=None: prepare(files, clock)
-        ),
+        mock.patch.object(SavedSeats, "__init__", lambda files, _=None: prepare(files, clock)),
     ):
         yield
 
@@ -299,8 +297,26 @@ def output_of(*arguments: Any, url: str = "") -> str:
     return output.getvalue()
 
 
+RENAMED = {
+    "allocations add": "seats add",
+    "authorizations": "holders",
+    "borrowing set": "seats borrowing",
+    "checkin": "revoke",
+    "distribution set": "seats distribute",
+    "distribution show": "seats show",
+    "leader transfer": "server lead",
+    "offline list --pool": "offline list --all-machines",
+    "pool request": "license request",
+    "servers": "server list",
+}
+"""The recorded answers are keyed by the commands' names of that time."""
+
+
 def run(command: str, url: str) -> Any:
-    """Run a command and return its JSON output."""
+    """Run a command, which may have its recorded name, and return its JSON output."""
+    for old, new in RENAMED.items():
+        if command.startswith(old):
+            command = new + command.removeprefix(old)
     line, dashes, rest = command.partition(" -- ")
     arguments = [*line.split(), "--json", *dashes.split(), *rest.split()]
     output = io.StringIO()

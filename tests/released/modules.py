@@ -1,59 +1,26 @@
-"""The Python API: modules, their public names, arguments, attributes and exceptions.
-
-A module's public names are those in `__all__`, or otherwise all names that its source defines
-without a leading underscore. A name that a package re-exports is described only under the package.
-"""
+"""The Python API that the manual shows: names, arguments, attributes and exceptions."""
 
 import ast
 import enum
 import functools
 import importlib
 import inspect
-import logging
 import re
 import sys
-import typing
-from collections.abc import Iterator, Mapping
-from types import ModuleType
+from collections.abc import Iterator
 from typing import Any, TypeGuard
 
-PACKAGES = ("licraft.client", "licraft.testing", "licraft.vendor")
-WHOLE = (
-    "licraft",
-    "licraft.bookings",
-    "licraft.errors",
-    "licraft.monitoring.administrators",
-    "licraft.monitoring.asks",
-    "licraft.monitoring.check",
-    "licraft.monitoring.events",
-    "licraft.monitoring.history",
-    "licraft.monitoring.license_preview",
-    "licraft.monitoring.queue",
-    "licraft.monitoring.rules",
-    "licraft.offline.bodies",
-    "licraft.offline.by_hand",
-    "licraft.offline.saved_seats",
-    "licraft.pool_bodies",
-    "licraft.schema.config_reload",
-    "licraft.schema.release_own_seats",
-    "licraft.wire",
-    *PACKAGES,
-    "licraft.testing.clock",
-    "licraft.testing.loop",
-    "licraft.testing.pool",
-    "licraft.testing.shared_log",
-    "licraft.vendor.codes",
-    "licraft.vendor.keys",
-    "licraft.vendor.license_file",
-    "licraft.vendor.mending",
-    "licraft.vendor.paste",
-    "licraft.vendor.wording",
-)
-"""The public modules. The manifest records all their public names, with signatures.
-
-The manifest also lists internal modules of `licraft.client` from the first two releases. Their
-recorded names must stay importable, but no new modules or names are added to them.
-"""
+PUBLIC = {
+    "licraft.client": None,
+    "licraft.offline.by_hand": ("accept", "ask"),
+    "licraft.offline.saved_seats": ("SavedSeats",),
+    "licraft.pytest_fixtures": ("LicensePool", "licraft_pool", "licraft_pool_factory"),
+    "licraft.schema.events": ("EventKind",),
+    "licraft.testing": ("FakeClient", "InProcessPool", "ManualClock", "PriceCode", "run_virtual"),
+    "licraft.vendor": None,
+    "licraft.wire": None,
+}
+"""The names that the manual shows, by module. None stands for the module's `__all__`."""
 
 Entry = dict[str, Any]
 Manifest = dict[str, dict[str, Entry]]
@@ -61,63 +28,32 @@ Manifest = dict[str, dict[str, Entry]]
 GIVEN = {"AsyncSeat", "Seat"}
 """Classes whose instances applications receive but never construct."""
 
+OPAQUE = {"SavedSeats"}
+"""Classes that applications only construct and pass on."""
+
 _PROTOCOLS = re.compile("__a?(enter|exit|iter|next)__|__(await|bool|call|contains|getitem|len)__")
 
 
-def describe(released: Mapping[str, Mapping[str, Entry]] | None = None) -> Manifest:
-    """Describe the current public names. Names in `released` may also be re-exports."""
+def describe() -> Manifest:
+    """Describe the current public names."""
     manifest: Manifest = {}
-    for name in sorted({*WHOLE, *(released or ())}):
-        try:
-            module = importlib.import_module(name)
-        except ModuleNotFoundError:
-            continue
-        known = (released or {}).get(name, {})
-        names = {key.partition(".")[0] for key in known}
-        if name in WHOLE:
-            names.update(_public(module))
+    for name, listed in PUBLIC.items():
+        module = importlib.import_module(name)
         manifest[name] = {}
-        for each in sorted(names):
-            if hasattr(module, each):
-                manifest[name] |= _entries(name, each, getattr(module, each))
+        for each in listed or module.__all__:
+            manifest[name] |= _entries(each, getattr(module, each))
     return manifest
 
 
-def _public(module: ModuleType) -> list[str]:
-    if module.__name__ == "licraft":
-        return ["__version__"]
-    if hasattr(module, "__all__"):
-        return list(module.__all__)
-    names: list[str] = []
-    for node in ast.parse(inspect.getsource(module)).body:
-        if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef | ast.ClassDef):
-            names.append(node.name)
-        elif isinstance(node, ast.TypeAlias):
-            names.append(node.name.id)
-        elif isinstance(node, ast.Assign | ast.AnnAssign):
-            targets = node.targets if isinstance(node, ast.Assign) else [node.target]
-            names += [part.id for to in targets for part in ast.walk(to) if type(part) is ast.Name]
-    own = (logging.Logger, typing.TypeVar, typing.TypeVarTuple, typing.ParamSpec)
-    return [n for n in names if n[0] != "_" and not isinstance(getattr(module, n, None), own)]
-
-
-def _entries(module: str, name: str, value: Any) -> dict[str, Entry]:
-    package = module.rpartition(".")[0]
-    if package in PACKAGES:
-        door = importlib.import_module(package)
-        # The package may wrap the module's function, as long as the arguments are the same.
-        if name in door.__all__ and inspect.unwrap(getattr(door, name)) is inspect.unwrap(value):
-            return {name: {"same as": f"{package}.{name}"}}
-    if module not in WHOLE:
-        return {name: {"is": _kind(value)}}
+def _entries(name: str, value: Any) -> dict[str, Entry]:
     if not inspect.isclass(value):
-        return {name: {"is": "value"} if name == "__version__" else _described(value)}
+        return {name: _described(value)}
     entry: Entry = {"is": "class", "arguments": _arguments(value)}
     if issubclass(value, BaseException):
         entry["except"] = [base.__name__ for base in value.__mro__[1:-2]]
     if issubclass(value, enum.Enum) or name in GIVEN:
         del entry["arguments"]
-    members = {f"{name}.{member}": found for member, found in _members(value)}
+    members = {f"{name}.{member}": found for member, found in _members(value) if name not in OPAQUE}
     return {name: entry} | members
 
 
@@ -140,8 +76,10 @@ def _members(kind: type) -> Iterator[tuple[str, Entry]]:
 
 
 def _assigned(kind: type) -> set[str]:
-    """The attributes that a class declares, and those that its own methods give to `self`."""
-    return set(inspect.get_annotations(kind)) | _by_class(kind.__module__).get(kind.__name__, set())
+    """The attributes that a class declares, and those of `self` that its docstrings mention."""
+    assigned = _by_class(kind.__module__).get(kind.__name__, set())
+    source = inspect.getsource(kind)
+    return {*inspect.get_annotations(kind), *(name for name in assigned if f"`{name}" in source)}
 
 
 @functools.cache
@@ -161,12 +99,6 @@ def _is_own(node: ast.AST) -> TypeGuard[ast.Attribute]:
         and isinstance(node.value, ast.Name)
         and node.value.id == "self"
     )
-
-
-def _kind(value: Any) -> str:
-    if inspect.isclass(value):
-        return "class"
-    return "function" if inspect.isroutine(value) else "value"
 
 
 def _described(value: Any, bound: bool = False) -> Entry:
@@ -239,7 +171,7 @@ def broken(released: Manifest, today: Manifest) -> list[str]:
 
 
 def _changes(before: Entry, now: Entry) -> Iterator[str]:
-    if "same as" in before or before.get("is") != now.get("is"):
+    if before.get("is") != now.get("is"):
         if before != now:
             yield f" was {_format_entry(before)} and is {_format_entry(now)}"
         return

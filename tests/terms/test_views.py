@@ -129,7 +129,9 @@ async def test_a_job_step_and_its_booked_seat_block_one_seat_after_a_license_cha
             feature = views.get_feature("cad")
             kept = OfflineAndReservedSeats([], {}, [])
             held = {
-                "cad": (await w.pool.server("hq").authorizations(None, None, None)).authorizations
+                "cad": (
+                    await w.pool.server("hq").admin.views.list_checkouts(None, None, None)
+                ).authorizations
             }
             facts = views.pool_status(), views.get_license(), [feature], held, frozenset(), [], kept
             report = "\n".join(next(LmstatSnapshot(*facts).feature_sections()).format_lines())

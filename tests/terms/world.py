@@ -14,17 +14,18 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from support.virtual.live_claims import assert_no_checkout_is_released
 from support.virtual.sites import back_up, restore
 
-from licraft.bookings import BookingChange, BookingRequest
 from licraft.core.licenses.license_terms import terms_of_code
 from licraft.licensing.keys import VendorPrivateKey, public_key_from_hex
 from licraft.offline.ticket import parse_ticket
+from licraft.schema.bookings import BookingChange, BookingRequest
+from licraft.schema.checkouts import CheckinRequest, CheckoutRequest, ClientInfo, HeartbeatRequest
 from licraft.schema.named_users import NamedUserRequest
 from licraft.schema.offline import OfflineRenewal, OfflineRequest, OfflineReturn
 from licraft.schema.policies import PolicyRequest
+from licraft.schema.problems import Problem
 from licraft.testing import SiteLink
 from licraft.testing.clock import WALL_S
 from licraft.vendor import make_code
-from licraft.wire import CheckinRequest, CheckoutRequest, ClientInfo, HeartbeatRequest, Problem
 from terms.oracle import Code, Need, Use, count_left, find_excess
 
 TODAY = datetime.fromtimestamp(WALL_S, UTC).date()
@@ -149,7 +150,7 @@ class World:
         self.licenses.append(codes)
         self.history.append(codes)
         text = f"sequence: {next(self._numbers)}\ncodes:\n{lines}"
-        done = await server.install_license(text, alone=True, force=True)
+        done = await server.admin.change_handlers.install_license(text, alone=True, force=True)
         assert not isinstance(done, Problem), done
         if settle:
             await self.settle()
@@ -319,9 +320,9 @@ class World:
         server = self._server(use.pool or self.home, use.user)
         if use.is_booking:
             self.trace.append("  the booking ends")
-            await server.end_booking("job")
+            await server.clients.bookings.end("job")
         elif use.ticket:
-            await server.return_offline(use.ticket.id, OfflineReturn(use.ticket.key))
+            await server.clients.offline.check_in(use.ticket.id, OfflineReturn(use.ticket.key))
         else:
             await self._call("checkin", server, "checkin", CheckinRequest([use.token]))
         if all(each.user != use.user for each in self.uses):

@@ -266,8 +266,8 @@ def test_a_secret_that_is_given_as_another_file_is_in_no_message(tmp_path):
     for file in (key, str(token)):
         for arguments in (
             ["run", "--config", file],
-            ["license", "verify", file, "--key", public],
-            ["license", "verify", public, "--key", file],
+            ["license", "verify", file, "--pub", public],
+            ["license", "verify", public, "--pub", file],
             ["vendor", "inspect", file],
             ["vendor", "file", "--sequence", "1", file],
             ["vendor", "sign", file, "--key", key],

@@ -18,8 +18,8 @@ from licraft.cli.common.views.held_seat_messages import print_release_request, w
 from licraft.cli.exec.supervisor import FALLBACK_GRACE_S, WATCHED_SIGNALS
 from licraft.client import AsyncClient, Client, Seat, Seats
 from licraft.client.argument_validation import SeatCallbacks
-from licraft.client.checkouts.checkout import build_single_feature_request, is_unknown_field_error
-from licraft.client.checkouts.checkout_requests import rejects_field
+from licraft.client.checkouts.checkout_requests import build_single_feature_request, rejects_field
+from licraft.client.checkouts.checkout_state import is_unknown_field_error
 from licraft.client.checkouts.seats import HeldCheckout
 from licraft.client.network.answers import classify_response
 from licraft.client.network.transport import ReceivedResponse

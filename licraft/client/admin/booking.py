@@ -10,7 +10,7 @@ from typing import Any, Protocol, TypeVar
 import msgspec
 
 from licraft.client.admin.base import build_path
-from licraft.client.checkouts.checkout import TEMPORARY_DENIALS
+from licraft.client.checkouts.checkout_requests import TEMPORARY_DENIALS
 from licraft.errors import InvalidRequest, PoolUnavailable
 from licraft.schema.bookings import BookingChange, BookingRequest, BookingView
 from licraft.schema.checkouts import ClientInfo
@@ -129,7 +129,3 @@ async def _send_until_booked(
             is_early = loop.time() < began_s + request.waited + _SLICE_TOLERANCE * _SLICE_S
             if is_early or wait_s - request.waited <= _SLICE_S:
                 raise
-
-
-# Names that earlier releases exported.
-Change = BookingRequestSender

@@ -162,7 +162,3 @@ class EventSubscription:
                 # The server is shutting down, so try the others first.
                 self._server_selector.record_failure(url, self._clock())
         return refusals
-
-
-# Names that earlier releases exported.
-Follower = EventSubscription

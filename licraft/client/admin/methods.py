@@ -45,8 +45,3 @@ class AdminMethods(
 
     These are the blocking versions of the methods of `AsyncAdminMethods`.
     """
-
-
-# Names that earlier releases exported.
-AsyncPoolCalls = AsyncMaintenanceMethods = AsyncSeatReleaseMethods = AsyncAdminMethods
-PoolCalls = MaintenanceMethods = SeatReleaseMethods = AdminMethods

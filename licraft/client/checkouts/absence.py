@@ -93,9 +93,3 @@ def format_rough_duration(seconds: float) -> str:
     """Format a duration with a single unit, such as `75 s` or `2 h`."""
     large = (f"{seconds / unit:.0f} {name}" for unit, name in _UNITS if seconds > 1.95 * unit)
     return next(large, f"{seconds:.0f} s")
-
-
-# Names that earlier releases exported.
-Absence = ProcessPause
-Attendance = PauseDetector
-span = format_rough_duration

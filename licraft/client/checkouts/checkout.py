@@ -50,37 +50,24 @@ from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
 from licraft.client.checkouts.absence import IS_RECONNECTING
-from licraft.client.checkouts.checkout_hedging import WATCH_S as WATCH_S
 from licraft.client.checkouts.checkout_hedging import HedgedCheckout
-from licraft.client.checkouts.checkout_requests import TEMPORARY_DENIALS as TEMPORARY_DENIALS
 from licraft.client.checkouts.checkout_requests import (
-    RequestT as RequestT,  # programs import these from here
-)
-from licraft.client.checkouts.checkout_requests import Wish as Wish
-from licraft.client.checkouts.checkout_requests import (
-    build_multi_feature_request as build_multi_feature_request,
-)
-from licraft.client.checkouts.checkout_requests import (
-    build_single_feature_request as build_single_feature_request,
-)
-from licraft.client.checkouts.checkout_requests import (
+    TEMPORARY_DENIALS,
+    Wish,
     extract_checkouts,
     is_valid_grant,
     required_terms,
     response_type_for,
 )
-from licraft.client.checkouts.checkout_requests import (
-    requested_seat_counts as requested_seat_counts,
+from licraft.client.checkouts.checkout_state import (
+    PendingCheckout,
+    build_checkout_error,
 )
-from licraft.client.checkouts.checkout_state import QUEUED_S as QUEUED_S
-from licraft.client.checkouts.checkout_state import TELL_WAITED_S as TELL_WAITED_S
-from licraft.client.checkouts.checkout_state import PendingCheckout, build_checkout_error
-from licraft.client.checkouts.checkout_state import is_unknown_field_error as is_unknown_field_error
 from licraft.client.checkouts.grant_renewal import GrantRenewer
 from licraft.client.checkouts.held_seats import CheckoutManager
-from licraft.client.checkouts.orphaned_grants import MAX_ORPHAN_RETRY_S as MAX_ORPHAN_RETRY_S
-from licraft.client.checkouts.orphaned_grants import ORPHAN_RETRY_S as ORPHAN_RETRY_S
-from licraft.client.checkouts.orphaned_grants import OrphanedGrants
+from licraft.client.checkouts.orphaned_grants import (
+    OrphanedGrants,
+)
 from licraft.client.checkouts.seats import HeldCheckout
 from licraft.client.checkouts.server_watch import (
     OUTAGE_PERIOD_S,
@@ -653,10 +640,3 @@ class CheckoutRequester:
             if pending.request.id and self._has_unique_client_id:
                 jobs.append(orphans.report_at_close(kept, pending.request.id))
         await asyncio.gather(*jobs)
-
-
-# Names that earlier releases exported.
-Granter = CheckoutRequester
-checkout_request = build_single_feature_request
-checkouts_request = build_multi_feature_request
-wanted = requested_seat_counts

@@ -136,9 +136,3 @@ class AdaptiveTimeout:
     def record_timeout(self, after_s: float) -> None:
         """Record that no response arrived within `after_s`, which doubles the next timeout."""
         self._slowest_s = max(self._slowest_s, 2 * after_s / TIMES_SLOWEST)
-
-
-# Names that earlier releases exported.
-Patience = AdaptiveTimeout
-servers_of_try = max_servers_per_attempt
-pending_delay = pending_retry_delay

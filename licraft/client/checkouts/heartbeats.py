@@ -657,10 +657,3 @@ def _deliver_release_request(checkout: HeldCheckout, release_request: AskNote) -
 def _is_token_from_other_pool(result: HeartbeatResult) -> bool:
     """Return whether a heartbeat result says that another pool issued the checkout token."""
     return result.status == "lost" and result.code == "not_authorized"
-
-
-# Names that earlier releases exported.
-Renewal = HeartbeatSchedule
-Renewer = HeartbeatSender
-batches = split_into_batches
-LAST_PART = 0.4

@@ -653,9 +653,3 @@ def group_tokens_by_server(checkouts: Iterable[HeldCheckout]) -> dict[str, list[
     for checkout in checkouts:
         tokens.setdefault(checkout.url, []).append(checkout.token)
     return tokens
-
-
-# Names that earlier releases exported.
-SeatsHere = OfflineSeatSource
-Keeper = CheckoutManager
-by_home = group_tokens_by_server

@@ -18,9 +18,9 @@ from typing import Any, NoReturn, Protocol, TypeVar
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from licraft.client.argument_validation import CallSite, SeatCallbacks
 from licraft.client.argument_validation import (
-    check_callbacks as check_callbacks,  # as in version 0.1.0
+    CallSite,
+    SeatCallbacks,  # as in version 0.1.0
 )
 from licraft.client.callbacks import call_and_report_errors
 from licraft.client.checkouts.validity import SeatState, SeatValidity
@@ -661,7 +661,3 @@ class SeatsView(Mapping[str, S]):
 
     def __repr__(self) -> str:
         return f"<{type(self).__name__} {list(self._seats.values())}>"
-
-
-# Names that earlier releases exported.
-Hold = HeldCheckout

@@ -108,7 +108,3 @@ class SeatValidity(Struct, frozen=True):
         """Return the state after the holder checked the seat in at `now`."""
         current = self.as_of(now)
         return current if current.has_ended else replace(current, state=SeatState.RETURNED)
-
-
-# Names that earlier releases exported.
-Tenure = SeatValidity

@@ -39,8 +39,8 @@ from licraft.offline.saved_seats import (
     GIVEN_BACK,
     RETURNED,
     ActivationState,
-    OfflineSeatStore,
     SavedSeat,
+    SavedSeats,
     SeatFileStatus,
     SeatLocks,
 )
@@ -90,9 +90,7 @@ def ignore_rate_limit(is_ignored: bool) -> Iterator[None]:
 class ActivationManager:
     """One client's requests to the services that have activated this machine."""
 
-    def __init__(
-        self, files: OfflineSeatStore, verifier: LicenseProofVerifier | None, host: str
-    ) -> None:
+    def __init__(self, files: SavedSeats, verifier: LicenseProofVerifier | None, host: str) -> None:
         self._files = files
         self._verifier = verifier
         self._host = host

@@ -38,7 +38,7 @@ from licraft.offline.storage_directory import has_offline_seats
 from licraft.schema.checkouts import Authorization, CheckoutRequest
 from licraft.schema.servers import ServerList
 
-log = logging.getLogger("licraft.client.local_licenses")  # The released name.
+log = logging.getLogger(__name__)
 
 REFRESH_S = 600.0
 """The interval at which a running application saves its trial record and looks for new files."""
@@ -225,9 +225,9 @@ def _has_offline_seats_of(features: Collection[str]) -> bool:
     """Return whether a seat file may be for one of the features. A damaged one may be for any."""
     if not has_offline_seats():
         return False
-    from licraft.offline.saved_seats import OfflineSeatStore
+    from licraft.offline.saved_seats import SavedSeats
 
-    seats = OfflineSeatStore().all()
+    seats = SavedSeats().all()
     return any(not each.saved or each.saved.ticket.feature in features for each in seats)
 
 

@@ -48,15 +48,8 @@ from licraft.errors import (
     TextError,
 )
 from licraft.offline.proof_dates import find_older_clients_end, find_proof_end
-from licraft.offline.saved_seats import (
-    ASKED_SUFFIX,
-    GIVEN_BACK,
-    RETURNED,
-    SavedSeat,
-    SeatFileStatus,
-    SeatLocks,
-)
-from licraft.offline.storage_directory import HELD_SUFFIX, RETURNING_SUFFIX
+from licraft.offline.saved_seats import GIVEN_BACK, RETURNED, SavedSeat, SeatFileStatus, SeatLocks
+from licraft.offline.storage_directory import ASKED_SUFFIX, HELD_SUFFIX, RETURNING_SUFFIX
 from licraft.offline.text_exchange import (
     ResponsePayload,
     decode_id,
@@ -871,7 +864,3 @@ def to_offline_seat(saved_seat: SavedSeat) -> OfflineSeat:
         shortened or UNSET,
         find_older_clients_end(saved_seat.signed, saved_seat.until_s) or UNSET,
     )
-
-
-# Names that earlier releases exported.
-MachineSeats = OfflineSeatManager

@@ -18,10 +18,11 @@ from msgspec.structs import replace
 
 from licraft.client.admin.base import make_blocking
 from licraft.client.admin.methods import AdminMethods, AsyncAdminMethods
-from licraft.client.checkouts.checkout import Wish, requested_seat_counts
 from licraft.client.checkouts.checkout_requests import (
+    Wish,
     acceptable_seat_counts,
     list_choices,
+    requested_seat_counts,
     required_terms,
 )
 from licraft.client.checkouts.held_seats import HERE, CheckoutManager
@@ -339,7 +340,3 @@ class OfflineMethods(AdminMethods):
     deactivate = make_blocking(AsyncOfflineMethods.deactivate)
     answer_offline = make_blocking(AsyncOfflineMethods.answer_offline)
     hand_in_offline = make_blocking(AsyncOfflineMethods.hand_in_offline)
-
-
-# Names that earlier releases exported.
-AsyncOfflineCalls = AsyncOfflineMethods

@@ -13,12 +13,12 @@ from contextlib import suppress
 from msgspec.structs import replace
 
 from licraft.errors import InvalidRequest, TextError
-from licraft.offline.saved_seats import OfflineSeatStore, SavedSeat
+from licraft.offline.saved_seats import SavedSeat, SavedSeats
 from licraft.offline.storage_directory import SEAT_SUFFIX
 from licraft.util.clock import Clock
 
 
-class ClientSeatStore(OfflineSeatStore):
+class ClientSeatStore(SavedSeats):
     """A store that remembers the changes to activations that it could not save."""
 
     def __init__(self, clock: Clock) -> None:

@@ -209,10 +209,3 @@ def _decode_problem(response: ReceivedResponse) -> Problem | None:
 def _sanitize_text(text: str) -> str:
     """Reduce text from a server to one printable line of bounded length."""
     return "".join(c if c.isprintable() else " " for c in text[:500]).strip()
-
-
-# Names that earlier releases exported.
-Elsewhere = RetryableFailure
-understand = classify_response
-error_of = exception_for_problem
-unavailable = build_unavailable_error

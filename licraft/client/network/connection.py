@@ -151,9 +151,3 @@ def _is_readable(sock: socket.socket) -> bool:
     looking = select.poll()
     looking.register(sock, select.POLLIN)
     return bool(looking.poll(0))
-
-
-# Names that earlier releases exported.
-Broken = BrokenConnectionError
-Late = ResponseTimeoutError
-Unusable = UnusableResponseError

@@ -91,7 +91,3 @@ def _iter_exception_chain(error: BaseException) -> Iterator[BaseException]:
     while cause is not None:
         yield cause
         cause = cause.__cause__ or cause.__context__
-
-
-# Names that earlier releases exported.
-in_words = describe_connection_error

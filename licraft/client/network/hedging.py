@@ -23,9 +23,11 @@ from licraft.client.network.transport import (
     SingleServerLatch,
     Transport,
 )
-from licraft.client.tasks import LAG_S as LAG_S
-from licraft.client.tasks import MAX_LAGS as MAX_LAGS  # programs import both from here
-from licraft.client.tasks import end, wait_for_any_task
+from licraft.client.tasks import (
+    LAG_S,
+    end,
+    wait_for_any_task,
+)
 from licraft.errors import LicraftError
 
 T = TypeVar("T")
@@ -267,9 +269,3 @@ def _assert_no_response(outcome: ReceivedResponse | NoResponse) -> NoResponse:
     """
     assert isinstance(outcome, NoResponse), f"{outcome.url} responded without receiving a request"
     return outcome
-
-
-# Names that earlier releases exported.
-Reached = HedgedResult
-Contact = HedgedSender
-any_within = wait_for_any_task

@@ -54,8 +54,3 @@ def _has_unacked_retransmission(sock: SocketLike) -> bool:
         return False  # the socket was just closed, or no file descriptor is available
     (unacked,) = struct.unpack_from("=I", info, _UNACKED_AT)
     return info[_RETRANSMITS_AT] > 0 and unacked > 0
-
-
-# Names that earlier releases exported.
-Wire = SocketLike
-Wires = SocketRegistry

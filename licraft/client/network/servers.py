@@ -21,7 +21,6 @@ from licraft.offline.connection_file import describe_installation
 from licraft.offline.license_files import license_directories
 from licraft.offline.storage_directory import has_offline_seats
 from licraft.schema.servers import ServerEntry, ServerList
-from licraft.util.value_parsing import MAX_URL_CHARS as MAX_URL_CHARS
 from licraft.util.value_parsing import parse_pool_url
 
 MAX_SERVERS = 16
@@ -364,10 +363,3 @@ class ServerSelector:
                 return
             tried.add(url)
             yield url
-
-
-# Names that earlier releases exported.
-Routes = ServerSelector
-server_url = normalize_server_url
-given_pool = resolve_urls_and_token
-given_urls = normalize_server_urls

@@ -25,7 +25,6 @@ from licraft import __version__
 from licraft.client.clock import Clock
 from licraft.client.network.ca_expiry import CaExpiryMonitor
 from licraft.client.network.connecting import SessionOffer, connect
-from licraft.client.network.connection import MAX_ANSWER_BYTES as MAX_ANSWER_BYTES
 from licraft.client.network.connection import (
     BrokenConnectionError,
     Connection,
@@ -501,9 +500,3 @@ def _describe_failure(
     """Describe a connection error, prefixed with the name of the step that failed."""
     text = describe_connection_error(error, trusted, name, is_connection_file)
     return f"{step}: {text}" if text else step
-
-
-# Names that earlier releases exported.
-Answer = ReceivedResponse
-NoAnswer = NoResponse
-Gate = SingleServerLatch

@@ -537,8 +537,3 @@ def _decode_base64url(text: str) -> bytes:
 def summarize_checkouts(seats: Iterable[Any]) -> list[tuple[str, str, int]]:
     """Return the (id, feature, count) of each checkout, in order."""
     return [(seat.id, seat.feature, seat.count) for seat in seats]
-
-
-# Names that earlier releases exported.
-Verifier = LicenseProofVerifier
-held = summarize_checkouts

@@ -34,7 +34,7 @@ from licraft.client import Client, PoolUnavailable
 from licraft.errors import InvalidRequest
 from licraft.licensing.codes import make_code
 from licraft.licensing.keys import generate, public_text
-from licraft.offline.saved_seats import OfflineSeatStore
+from licraft.offline.saved_seats import SavedSeats
 
 pytest_plugins = ["support.real.pool_fixtures"]
 pytestmark = pytest.mark.gate
@@ -85,7 +85,7 @@ def near_fixture(pool, claims):
 
 def edit_saved_seat(id, later_s=0.0, moment=None, **ticket):
     """Rewrite an offline seat's file, for example to simulate the passage of time."""
-    files = OfflineSeatStore()
+    files = SavedSeats()
     saved = files.read(id)
     saved.asked_s -= later_s
     saved.moment, saved.ticket = (
@@ -240,7 +240,7 @@ def test_restoring_a_backup_does_not_revive_a_checked_in_seat(python, near, tmp_
     id = python.take_offline("cad").id
     shutil.copytree(here, backup)
     assert offline_after_a_restore()
-    assert (OfflineSeatStore().look(id).fault, OfflineSeatStore().look(id).old) == ("", False)
+    assert (SavedSeats().look(id).fault, SavedSeats().look(id).old) == ("", False)
     python.return_offline("cad")
     assert not offline_after_a_restore()
     assert (here / f"{id}.returned").exists()
@@ -278,14 +278,14 @@ def test_elapsed_time_is_saved_and_expiry_is_reported(python, claims, tmp_path):
     before = json.loads(file.read_text().splitlines()[0])["moment"]["seen_s"]
     program = claims([])
     assert program.take().text.startswith("the offline seat of cad expires on 20")
-    wait_for(lambda: OfflineSeatStore().read(id).moment.seen_s > before)
+    wait_for(lambda: SavedSeats().read(id).moment.seen_s > before)
     program.close()
     program = claims([])
-    edit_saved_seat(id, later_s=OfflineSeatStore().look(id).saved.left_s - 3)
+    edit_saved_seat(id, later_s=SavedSeats().look(id).saved.left_s - 3)
     program.request()
     assert program.until(ENDED) == [GRANTED, WARNING, ENDED]
     assert "the offline period has expired" in program.held().text
-    assert OfflineSeatStore().look(id).saved.left_s < 0.1
+    assert SavedSeats().look(id).saved.left_s < 0.1
 
 
 def test_a_renewal_by_another_program_reaches_a_seat_in_use(python, claims):
@@ -301,7 +301,7 @@ def test_a_renewal_by_another_program_reaches_a_seat_in_use(python, claims):
 def test_a_renewal_without_the_required_options_does_not_extend_a_seat_in_use(python, claims):
     id = python.take_offline("cad", days=2).id
     program = claims([])
-    edit_saved_seat(id, later_s=OfflineSeatStore().look(id).saved.left_s - 6)
+    edit_saved_seat(id, later_s=SavedSeats().look(id).saved.left_s - 6)
     assert program.take(options="edition=pro").held
     edit_saved_seat(id, later_s=-DAY_S, options={"edition": "basic"})
     assert program.until(ENDED) == [GRANTED, WARNING, ENDED]
@@ -328,7 +328,7 @@ def test_python_uses_and_returns_a_seat_that_c_took(pool, python, near, tmp_path
     assert (taken.event, taken.code) == (GRANTED, 0), taken.text
     assert taken.text.startswith("cad: 2 checked out for offline use until 20")
     assert 0.9 * DAY_S < taken.left_ms / 1000 <= DAY_S
-    (saved,) = OfflineSeatStore().all()
+    (saved,) = SavedSeats().all()
     assert (saved.fault, saved.old, file_endings(tmp_path)) == ("", False, [".held", ".seat"])
     with Client([], vendor_key=key) as alone, alone.checkout("cad", count=2):
         assert "is still using the seat" in near().return_offline().text
@@ -339,7 +339,7 @@ def test_python_uses_and_returns_a_seat_that_c_took(pool, python, near, tmp_path
 def test_c_renews_and_returns_a_seat_that_python_took(python, near, claims, tmp_path):
     id, program = python.take_offline("cad", days=1).id, near()
     assert program.take_offline(seconds=3 * DAY_S).left_ms > 2.9 * DAY_S * 1000
-    assert [seat.id for seat in OfflineSeatStore().all()] == [id]
+    assert [seat.id for seat in SavedSeats().all()] == [id]
     assert "return that checkout first" in program.take_offline(count=2).text
     assert "return that checkout first" in program.take_offline(options="edition=basic").text
     assert "does not have the option edition=basic" in claims([]).take(options="edition=basic").text
@@ -397,7 +397,7 @@ def test_seats_stay_usable_if_the_return_did_not_reach_their_pool(python, claims
     assert program.return_offline().text == "cad was not returned: not here"
     scripted.stop()
     assert program.return_offline().code == UNAVAILABLE
-    saved = OfflineSeatStore().look(id)
+    saved = SavedSeats().look(id)
     assert (saved.fault, saved.old) == ("", False)
 
 
@@ -420,7 +420,7 @@ def test_seats_from_a_lost_response_are_returned_by_the_next_call(
     scripted.always["/v1/pool"] = Reply(200, {"pool_key": python.pool().pool_key})
     scripted.always["/v1/offline"] = Lose()
     assert claims([scripted.url]).take_offline().code == UNAVAILABLE
-    (asked,) = OfflineSeatStore().asked()
+    (asked,) = SavedSeats().asked()
     sent = {
         name: value for name, value in scripted.calls("/v1/offline")[0].items() if name[0] != "_"
     }
@@ -440,7 +440,7 @@ def test_a_seat_whose_code_has_expired_ends_although_the_pool_renews_it(pool, ne
 
 
 def test_a_late_renewal_undoes_neither_a_longer_one_nor_a_return(python, claims, scripted):
-    taken, files = python.take_offline("cad", days=1), OfflineSeatStore()
+    taken, files = python.take_offline("cad", days=1), SavedSeats()
     meanwhile = [lambda: python.renew_offline("cad", 9), lambda: python.return_offline("cad")]
 
     def respond_late(_):
@@ -457,7 +457,7 @@ def test_a_late_renewal_undoes_neither_a_longer_one_nor_a_return(python, claims,
 
 
 def test_a_failed_return_keeps_a_renewal_that_arrived_meanwhile(python, claims, scripted):
-    files = OfflineSeatStore()
+    files = SavedSeats()
     saved = files.read(python.take_offline("cad", days=1).id)
     longer = replace(saved.ticket, until=saved.ticket.until + DAY_S)
 
@@ -473,7 +473,7 @@ def test_a_failed_return_keeps_a_renewal_that_arrived_meanwhile(python, claims, 
 
 
 def test_the_time_is_not_saved_while_python_changes_the_files(python, claims):
-    id, files, program = python.take_offline("cad").id, OfflineSeatStore(), claims([])
+    id, files, program = python.take_offline("cad").id, SavedSeats(), claims([])
     before = files.read(id)
     with files.lock():
         assert program.take().held

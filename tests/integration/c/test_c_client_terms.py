@@ -22,7 +22,7 @@ from support.runner.dates import today
 from licraft.client import Client
 from licraft.licensing.codes import make_code
 from licraft.licensing.keys import generate, public_text
-from licraft.offline.saved_seats import OfflineSeatStore, SavedSeat
+from licraft.offline.saved_seats import SavedSeat, SavedSeats
 from licraft.offline.ticket import Ticket, sign_ticket
 from licraft.offline.trusted_time import TrustedTime
 
@@ -234,7 +234,7 @@ def test_an_unsigned_replacement_is_kept_but_gets_no_new_code(signer, program):
 
 def test_an_offline_ticket_must_stay_within_the_signed_terms(signer, claims, tmp_path, monkeypatch):
     monkeypatch.setenv("LICRAFT_OFFLINE", str(tmp_path / "offline"))
-    files, program = OfflineSeatStore(), claims([], vendor_key=public_text(signer.vendor.public))
+    files, program = SavedSeats(), claims([], vendor_key=public_text(signer.vendor.public))
 
     def take(days, signed_options, ahead_days=0, **asked):
         taken = int(time.time()) + ahead_days * DAY_S

@@ -11,7 +11,7 @@ from support.real.bound_licenses import install
 from licraft.client import Client, ClientError
 from licraft.licensing.codes import make_code
 from licraft.licensing.keys import generate, public_text
-from licraft.offline.saved_seats import OfflineSeatStore, SavedSeat
+from licraft.offline.saved_seats import SavedSeat, SavedSeats
 from licraft.offline.ticket import Ticket, sign_ticket
 from licraft.offline.trusted_time import TrustedTime
 from licraft.server.consensus.pool_key import PoolKey
@@ -39,7 +39,7 @@ def sell(first=3, last=300, key=VENDOR, **terms):
 
 def save_seat(renewals):
     """Save a seat for 21 days, whatever its codes allow. The first expires on day 2."""
-    files = OfflineSeatStore()
+    files = SavedSeats()
     moment = TrustedTime.from_wall_clock(files.clock)
     now_s = int(moment.seen_s)
     ticket = Ticket(

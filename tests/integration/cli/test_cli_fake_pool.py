@@ -218,8 +218,8 @@ def test_names_that_the_terminal_cannot_encode(pool, monkeypatch):
     listed = {**HOLDERS, "authorizations": [holder]}
     pool.members[0].always[GRANT] = Reply(200, listed)
     monkeypatch.setenv("PYTHONIOENCODING", "latin-1")
-    assert "\\u5f20 wei" in wait_for_exit(start_command("authorizations"))[1]
-    assert json.loads(wait_for_exit(start_command("authorizations", "--json"))[1]) == listed
+    assert "\\u5f20 wei" in wait_for_exit(start_command("holders"))[1]
+    assert json.loads(wait_for_exit(start_command("holders", "--json"))[1]) == listed
     person, terminal = pty.openpty()
     with os.fdopen(person, "rb", 0) as screen, os.fdopen(terminal, "wb", 0) as output:
         command = [sys.executable, "-m", "licraft", "holders"]
@@ -322,10 +322,10 @@ def signed_file(folder: Path, **changes: Any) -> str:
 
 def test_a_license_file_is_verified_without_a_server(tmp_path):
     file, key = signed_file(tmp_path, version="2026"), str(tmp_path / "vendor.pub")
-    result = licraft("license", "verify", file, "--key", key, "--pool", "acme")
+    result = licraft("license", "verify", file, "--pub", key, "--pool", "acme")
     assert result.exit_code == 0, result.output
     assert "good, number 7, for pool acme" in result.stdout
-    shown = json.loads(licraft("license", "verify", file, "--key", key, "--json").stdout)
+    shown = json.loads(licraft("license", "verify", file, "--pub", key, "--json").stdout)
     assert shown["sequence"] == 7
     found = [(code["feature"], code["version"], code["status"]) for code in shown["codes"]]
     assert found == [("cad", "2026", "valid"), ("cam", None, "expired")]
@@ -335,7 +335,7 @@ def test_verify_flags_codes_bound_to_another_pool_key(tmp_path):
     ours, theirs = 43 * "A", 43 * "B"
     file, key = signed_file(tmp_path, pool_key=ours), str(tmp_path / "vendor.pub")
     for given, status in ((ours, "valid"), (theirs, "other_pool")):
-        arguments = ("--key", key, "--pool-key", given, "--json")
+        arguments = ("--pub", key, "--pool-key", given, "--json")
         shown = json.loads(licraft("license", "verify", file, *arguments).stdout)
         assert shown["codes"][0]["status"] == status
 
@@ -344,7 +344,7 @@ def test_a_license_file_that_a_pool_would_refuse_is_exit_status_4(tmp_path):
     file, key = signed_file(tmp_path), str(tmp_path / "vendor.pub")
     write_keys(tmp_path / "other")
     other = str(tmp_path / "other" / "vendor.pub")
-    for arguments in (["--key", key, "--pool", "globex"], ["--key", other]):
+    for arguments in (["--pub", key, "--pool", "globex"], ["--pub", other]):
         result = licraft("license", "verify", file, *arguments)
         assert result.exit_code == 4, result.output
         assert result.stderr.startswith(f"licraft: {file}: line ")
@@ -354,7 +354,7 @@ def test_a_license_file_that_a_pool_would_refuse_is_exit_status_4(tmp_path):
 @pytest.mark.parametrize("key", ["nowhere.pub", "acme.lic", "vendor.key"])
 def test_invalid_public_key_file_is_a_usage_error(tmp_path, key):
     file = signed_file(tmp_path)
-    result = licraft("license", "verify", file, "--key", str(tmp_path / key))
+    result = licraft("license", "verify", file, "--pub", str(tmp_path / key))
     assert result.exit_code == 2
     assert key in result.stderr
 
@@ -376,7 +376,7 @@ def test_malformed_license_file_is_exit_status_4(pool, tmp_path, command, conten
     pool.members[0].always["/v1/license"] = refused
     arguments = {
         "install": ["license", "install"],
-        "verify": ["license", "verify", "--key", str(tmp_path / "vendor.pub")],
+        "verify": ["license", "verify", "--pub", str(tmp_path / "vendor.pub")],
         "diff": ["license", "diff"],
         "inspect": ["vendor", "inspect"],
     }[command]

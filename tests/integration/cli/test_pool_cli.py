@@ -81,7 +81,7 @@ def test_status_features_and_servers(calm):
         "beta": 33,
         "gamma": 33,
     }
-    servers = as_json(calm, "servers")
+    servers = as_json(calm, "server", "list")
     assert servers["priority"][0] == calm.leader()
     assert {server["url"] for server in servers["servers"]} == set(calm.urls.values())
 
@@ -91,13 +91,13 @@ def test_checkout_authorizations_and_checkin(calm):
         assert holder.stdout is not None
         held = json.loads(holder.stdout.readline())
         assert (held["feature"], held["count"]) == ("sim", 2)
-        (line,) = as_json(calm, "authorizations", "--feature", "sim")["authorizations"]
+        (line,) = as_json(calm, "holders", "--feature", "sim")["authorizations"]
         assert (line["id"], line["server"], line["count"]) == (held["id"], held["server"], 2)
         assert line["client"]["pid"] == holder.pid
         assert held["id"] in calm.licraft("holders").stdout
         holder.send_signal(signal.SIGINT)
         assert holder.wait(20) == 0
-    assert as_json(calm, "authorizations")["authorizations"] == []
+    assert as_json(calm, "holders")["authorizations"] == []
 
 
 def test_administrator_revokes_a_checkout(calm):
@@ -109,7 +109,7 @@ def test_administrator_revokes_a_checkout(calm):
         )  # the client token may not
         done = calm.licraft("revoke", id)
         assert done.returncode == 0, done.stderr
-        assert as_json(calm, "authorizations")["authorizations"] == []
+        assert as_json(calm, "holders")["authorizations"] == []
         assert holder.wait(20) == 1
         assert holder.stderr is not None
         assert "an administrator revoked the checkout" in holder.stderr.read()
@@ -124,7 +124,7 @@ def test_a_license_is_shown_verified_and_installed(calm, tmp_path):
     newer = tmp_path / "newer.lic"
     counts = {code["feature"]: code["count"] for code in before["codes"]}
     newer.write_text(calm.license_text(counts, sequence=before["sequence"] + 1))
-    verify = ("license", "verify", str(newer), "--key", key, "--pool")
+    verify = ("license", "verify", str(newer), "--pub", key, "--pool")
     assert calm.licraft(*verify, POOL).returncode == 0
     assert calm.licraft(*verify, "umbrella").returncode == 4
     install = ("license", "install", str(newer))

@@ -29,7 +29,7 @@ from support.runner.dates import today
 from licraft.activation.directory import ServiceDirectory
 from licraft.client import Client, ClientError
 from licraft.licensing.codes import make_code
-from licraft.offline.saved_seats import OfflineSeatStore
+from licraft.offline.saved_seats import SavedSeats
 from licraft.offline.ticket import sign_ticket
 
 pytest_plugins = ["support.real.pool_fixtures"]
@@ -128,11 +128,11 @@ def make_application(request):
 
 def read_ticket():
     """Return the only usable or expired ticket, or None."""
-    return next((seat.saved.ticket for seat in OfflineSeatStore().all()), None)
+    return next((seat.saved.ticket for seat in SavedSeats().all()), None)
 
 
 def age_ticket(days):
-    store = OfflineSeatStore()
+    store = SavedSeats()
     saved = store.read(read_ticket().id)
     saved.asked_s -= days * DAY_S
     saved.activation = replace(saved.activation, budget_s=0.0)
@@ -190,7 +190,7 @@ def test_the_life_of_a_key(vendor, make_application, tmp_path, monkeypatch):
 
             vendor.run("cancel 1")
             age_ticket(10)
-            assert application.use(until=lambda: OfflineSeatStore().all()[0].fault) == ""
+            assert application.use(until=lambda: SavedSeats().all()[0].fault) == ""
             assert re.fullmatch("not_licensed: .*activation key was canceled", application.use())
             assert "was canceled" in application.activate(key)
             vendor.sell("2 --renews 1")
@@ -243,7 +243,7 @@ def test_a_pool_stays_and_no_checkout_waits_for_a_hung_service(
         age_ticket(60)
         assert [application.use(feature) for feature in ("cad", "sim")] == ["", ""]
     age_ticket(10)
-    OfflineSeatStore().remove(read_ticket().id, ".held")  # As after a restore of the machine.
+    SavedSeats().remove(read_ticket().id, ".held")  # As after a restore of the machine.
     with socket.create_server(("127.0.0.1", vendor.port)) as hung, ExitStack() as stack:
         hung.settimeout(30)
 
@@ -273,7 +273,7 @@ def test_a_script_that_exits_at_once_renews_its_ticket(vendor, ending):
         age_ticket(2)
         done = subprocess.run([sys.executable, "-c", script, vendor.public], capture_output=True)
     assert (done.returncode, done.stderr) == (0, b"")
-    assert OfflineSeatStore().all()[0].saved.left_s > 29 * DAY_S
+    assert SavedSeats().all()[0].saved.left_s > 29 * DAY_S
 
 
 def test_a_stolen_service_key_licenses_only_its_product(vendor, make_application):
@@ -281,7 +281,7 @@ def test_a_stolen_service_key_licenses_only_its_product(vendor, make_application
     application = make_application(vendor)
     with vendor.serve():
         assert application.activate(vendor.sell("1")) == ""
-    key, store = ServiceDirectory(vendor.directory).key, OfflineSeatStore()
+    key, store = ServiceDirectory(vendor.directory).key, SavedSeats()
     saved = store.read(read_ticket().id)
 
     def forge(**changes):

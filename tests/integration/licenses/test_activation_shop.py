@@ -21,7 +21,7 @@ from support.real.activation_nginx import behind_nginx, has_ipv6_loopback
 from support.runner.dates import today
 
 from licraft.client import Client, NotLicensed, PoolUnavailable
-from licraft.offline.saved_seats import OfflineSeatStore
+from licraft.offline.saved_seats import SavedSeats
 
 pytestmark = pytest.mark.gate
 
@@ -170,7 +170,7 @@ def run_application(vendor):
 
 @contextmanager
 def run_a_day_later(vendor):
-    store = OfflineSeatStore()
+    store = SavedSeats()
     (saved,) = (seat.saved for seat in store.all())
     saved.asked_s -= DAY_S
     store.save(saved)

@@ -21,7 +21,7 @@ from licraft.offline.machine_id import (
     format_machine_id,
     parse_machine_id,
 )
-from licraft.offline.saved_seats import OfflineSeatStore, SavedSeat
+from licraft.offline.saved_seats import SavedSeat, SavedSeats
 from licraft.offline.ticket import Ticket
 from licraft.offline.trusted_time import TrustedTime
 
@@ -105,7 +105,7 @@ def test_an_offline_seat_is_used_and_renewed_after_disks_are_added(reader, tmp_p
     monkeypatch.setattr(
         fingerprint, "read_identifiers", partial(build, tmp_path, nvme1="b", nvme2="c")
     )
-    files, ticket = OfflineSeatStore(), Ticket("a", "cad", 1, "", "", "", taken_on, 0, 9999)
+    files, ticket = SavedSeats(), Ticket("a", "cad", 1, "", "", "", taken_on, 0, 9999)
     moment = TrustedTime.from_wall_clock(files.clock)
     files.save(SavedSeat(ticket, moment.seen_s, moment))
     assert files.look("a").fault == ""

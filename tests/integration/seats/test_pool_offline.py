@@ -225,7 +225,7 @@ def test_client_falls_back_to_the_pool_if_files_cannot_be_locked(pool, monkeypat
 def test_clock_that_was_set_back_is_reported(pool, licraft):
     """Simulates a clock that was three days ahead when the seat was last used."""
     licraft("offline", "take", "cad")
-    files = saved_seats.OfflineSeatStore()
+    files = saved_seats.SavedSeats()
     saved = files.all()[0].saved
     later = {"seen_s": saved.moment.seen_s + 3 * DAY_S}
     saved.asked_s += 3 * DAY_S
@@ -271,7 +271,7 @@ def test_client_with_a_vendor_key_accepts_only_proved_offline_seats(
     monkeypatch.setenv("LICRAFT_OFFLINE", str(tmp_path / "here"))
     pool = make_pool(lease_s=SHORT_LEASE_S)
     leader = pool.leader()
-    request = json.loads(pool.licraft("pool", "request", "--json", at=leader).stdout)
+    request = json.loads(pool.licraft("license", "request", "--json", at=leader).stdout)
     codes = [
         make_code(pool.vendor, feature="cad", count=5, pool_key=request["pool_key"]),
         make_code(pool.vendor, feature="cam", count=5),
@@ -285,11 +285,9 @@ def test_client_with_a_vendor_key_accepts_only_proved_offline_seats(
         wait_for(lambda: offline_count(pool) == 0, 20, "it was given back")
         client.take_offline("cad")
         client.return_offline("cad")
-        files = saved_seats.OfflineSeatStore()
-        by_hand.accept(files, client.answer_offline(by_hand.create_request_text(files, "cad", 3.0)))
-        by_hand.accept(
-            files, client.answer_offline(by_hand.create_request_text(files, "cad", 3.0), proof=True)
-        )
+        files = saved_seats.SavedSeats()
+        by_hand.accept(files, client.answer_offline(by_hand.ask(files, "cad", 3.0)))
+        by_hand.accept(files, client.answer_offline(by_hand.ask(files, "cad", 3.0), proof=True))
         pool.kill(*pool.names)
         with client.checkout("cad") as seat:
             assert files.read(seat.id).signed, "the one with the short answer proves nothing"
@@ -308,7 +306,7 @@ def test_another_pool_neither_renews_nor_checks_in_an_offline_seat(pool, licraft
     licraft("offline", "take", "cad")
     (file,) = (tmp_path / "here").glob("*.seat")
     before = file.read_bytes()
-    files = saved_seats.OfflineSeatStore()
+    files = saved_seats.SavedSeats()
     saved = files.read(file.stem)
     saved.ticket = msgspec.structs.replace(saved.ticket, key="a" * 16)  # as another pool sees it
     files.save(saved)

@@ -13,7 +13,7 @@ from licraft.activation.store import Store
 from licraft.activation.web import respond
 from licraft.cli.main import cli
 from licraft.client import Client
-from licraft.offline.saved_seats import OfflineSeatStore
+from licraft.offline.saved_seats import SavedSeats
 from released import activations, data, formats
 
 
@@ -43,7 +43,7 @@ def test_an_activated_machine_has_its_seat_and_can_renew_it(folder, sold):
     with data.machine(folder / "machine", sold["time_s"] + 60):
         with Client(vendor_key=folder / "vendor.pub") as client, client.checkout("cad") as seat:
             assert (seat.valid, seat.offline) == (True, True)
-        ticket = OfflineSeatStore().read(seat.id).ticket
+        ticket = SavedSeats().read(seat.id).ticket
     path = f"/v1/offline/{ticket.id}/renewal"
     fields = {"key": ticket.key, "machine": ticket.machine}
     assert activations.post(folder / "service", sold["time_s"] + 60, path, **fields)[0] == 200

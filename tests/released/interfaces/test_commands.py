@@ -5,7 +5,6 @@ from typing import Any
 
 import pytest
 
-from licraft.cli import legacy_names
 from released import commands, text
 
 RELEASED: commands.Manifest = text.read("commands")
@@ -13,7 +12,7 @@ OPTION = {"type": "integer range", "min": 1, "max": 9, "default": 3}
 
 
 def test_scripts_find_their_commands_options_and_exit_statuses() -> None:
-    assert commands.broken(RELEASED, commands.describe(RELEASED)) == []
+    assert commands.broken(RELEASED, commands.describe()) == []
 
 
 @pytest.mark.parametrize(
@@ -77,15 +76,6 @@ def test_a_removed_command_is_detected() -> None:
     today = copy.deepcopy(RELEASED)
     del today["licraft license diff"]
     assert commands.broken(RELEASED, today) == ["licraft license diff: there is no such command"]
-
-
-def test_a_removed_legacy_name_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.delitem(legacy_names.OLD_COMMANDS, "checkin")
-    monkeypatch.delitem(legacy_names.OLD_OPTIONS, "offline return")
-    assert commands.broken(RELEASED, commands.describe(RELEASED)) == [
-        "licraft checkin: there is no such command",
-        "licraft offline return --text, --for is gone",
-    ]
 
 
 def _compared(before: dict[str, Any], now: dict[str, Any]) -> list[str]:

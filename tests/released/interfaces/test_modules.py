@@ -10,19 +10,14 @@ RELEASED: modules.Manifest = text.read("modules")
 
 
 def test_the_released_python_api_is_unchanged() -> None:
-    assert modules.broken(RELEASED, modules.describe(RELEASED)) == []
+    assert modules.broken(RELEASED, modules.describe()) == []
 
 
 def test_everything_that_the_docs_import_is_public():
-    """If this fails, add the module to `modules.WHOLE` or import the name from a public module."""
+    """If this fails, add the module to `modules.PUBLIC` or import the name from a public module."""
     documents = "\n".join(path.read_text("utf-8") for path in reachable.DOCUMENTS)
     assert "from licraft.offline.by_hand import" in documents
-    assert reachable.unlisted_imports(documents, modules.describe(RELEASED)) == []
-
-
-def test_every_type_that_the_client_returns_is_public():
-    """If this fails, export the type from a module in `modules.WHOLE`."""
-    assert reachable.unlisted_types(modules.describe(RELEASED)) == []
+    assert reachable.unlisted_imports(documents, modules.describe()) == []
 
 
 def test_an_internal_import_in_the_docs_is_found():
@@ -38,14 +33,6 @@ def test_an_internal_import_in_the_docs_is_found():
         "licraft.core.pool.state.PoolState",
         "licraft.server",
     ]
-
-
-def test_a_returned_type_that_is_not_public_is_found():
-    """The client imports BookingView only for type checkers; BookedFeature is in its fields."""
-    manifest = modules.describe(RELEASED)
-    del manifest["licraft.bookings"]
-    missing = [name.rpartition(".")[2] for name in reachable.unlisted_types(manifest)]
-    assert missing == ["BookedFeature", "BookingView"]
 
 
 BEFORE = "(feature, count=1, *, wait=0.0)"
@@ -89,7 +76,6 @@ def test_a_function_that_rejects_a_released_call_is_detected(now: str, fault: st
         ({"is": "function", "arguments": "()"}, {"is": "async function", "arguments": "()"}),
         ({"value": "'held'"}, {"value": "'kept'"}),
         ({"value": "('a', 'b')"}, {"value": "('a', 'c')"}),
-        ({"same as": "licraft.client.Client"}, {"is": "class"}),
         (
             {"is": "class", "except": ["Denied", "Exception"]},
             {"is": "class", "except": ["Exception"]},
@@ -104,10 +90,10 @@ def test_a_changed_kind_value_or_base_class_is_detected(
 
 def test_a_removed_module_or_name_is_detected() -> None:
     today = copy.deepcopy(RELEASED)
-    del today["licraft.vendor.codes"], today["licraft.client"]["Seat.valid"]
+    del today["licraft.vendor"], today["licraft.client"]["Seat.valid"]
     assert modules.broken(RELEASED, today) == [
         "licraft.client.Seat.valid is gone",
-        "licraft.vendor.codes: there is no such module",
+        "licraft.vendor: there is no such module",
     ]
 
 

@@ -647,7 +647,7 @@ async def test_returning_an_offline_seat_spares_a_leveled_checkout_with_its_id(i
         if not is_offline_first:
             _, seat = await pool.server("beta").take_offline(away)
         key = parse_ticket(seat.ticket)[0].key
-        await pool.server("beta").return_offline("same", OfflineReturn(key))
+        await pool.server("beta").clients.offline.check_in("same", OfflineReturn(key))
         await pool.advance(0.5)
         assert office.state.table.features["cad"].leveled == 3
         await office.leave(member)

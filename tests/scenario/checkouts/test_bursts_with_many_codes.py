@@ -29,7 +29,7 @@ async def test_a_request_does_not_count_the_codes_again_for_each_version_ahead_o
             for order in range(2 * VERSIONS)
         ]
         read = [read_code(code, [pool.key.public]) for code in codes]
-        await server.install_license(write_license_file(None, 1, read))
+        await server.admin.change_handlers.install_license(write_license_file(None, 1, read))
         await pool.advance(3)
 
         async def check_out(number):

@@ -25,7 +25,7 @@ async def install(pool, number, first_edition):
         for order in range(CODES)
     ]
     read = [read_code(code, [pool.key.public]) for code in codes]
-    await server.install_license(write_license_file(None, number, read))
+    await server.admin.change_handlers.install_license(write_license_file(None, number, read))
     await pool.advance(3)
 
 

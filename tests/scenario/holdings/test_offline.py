@@ -239,12 +239,14 @@ async def test_a_return_that_may_still_commit_is_not_reported_as_failed(pool):
         request = OfflineReturn(parse_ticket(seat.ticket)[0].key)
         pool.log.isolate("gamma")
         await pool.advance(10.0)
-        assert (await pool.server("gamma").return_offline(seat.id, request)).code == "no_quorum"
+        assert (
+            await pool.server("gamma").clients.offline.check_in(seat.id, request)
+        ).code == "no_quorum"
         pool.log.heal()
         await pool.advance(10.0)
         assert seats(pool) == (1, 1)
         pool.log.fate = fate_of(EndOfflineCheckout, late(8.0))
-        unsure = await pool.server("alpha").return_offline(seat.id, request)
+        unsure = await pool.server("alpha").clients.offline.check_in(seat.id, request)
         assert unsure.code == "outcome_unknown"
         await pool.advance(10.0)
         assert seats(pool) == (0, 1)

@@ -32,13 +32,15 @@ async def test_a_pool_that_was_formed_again_does_not_end_the_seats_of_the_origin
             await original.until(original.serving)
         server = original.server(original.leader)
         assert server.state.version == state_version.LATEST_STATE_VERSION
-        assert await server.return_offline("lap7", OfflineReturn(key)) is None
+        assert await server.clients.offline.check_in("lap7", OfflineReturn(key)) is None
         assert (await server.renew_offline("lap7", renewal)).code == "removed"
     async with InProcessPool(secret=SECRET) as copy:
         await copy.install({"cad": 3})
         server = copy.server(copy.leader)
         assert (await server.renew_offline("lap7", renewal)).code == "not_found"
-        assert (await server.return_offline("lap7", OfflineReturn(key))).code == "not_found"
+        assert (
+            await server.clients.offline.check_in("lap7", OfflineReturn(key))
+        ).code == "not_found"
 
 
 async def test_a_server_that_has_missed_an_offline_checkout_does_not_end_it():

@@ -229,7 +229,7 @@ async def test_a_preview_names_the_holders_that_an_idle_rule_would_end(pool, min
                 else:
                     await heartbeat(pool, "beta", tokens[user], idle_s)
         shorter = PolicyRequest(rule.format("10m").replace("number: 1", "number: 2"))
-        (effect,) = (await pool.server("alpha").preview_policy(shorter)).rules
+        (effect,) = (await pool.server("alpha").admin.policy_preview.preview(shorter)).rules
         assert effect.refused == ended
         await pool.server("alpha").admin.change_handlers.install_policy(shorter)
         await pool.advance(0.1)

@@ -96,7 +96,7 @@ async def test_upgraded_pool_has_no_steps(monkeypatch):
 
 async def test_restored_pool_has_no_steps():
     async with InProcessPool(1) as lost:
-        saved = await lost.server("alpha").saved()
+        saved = await lost.server("alpha").admin.backups.create_backup()
     async with InProcessPool(1) as pool:
         await pool.server("alpha").admin.backups.restore(saved)
         assert steps(pool) == []

@@ -32,7 +32,9 @@ async def install(pool, *versions):
     codes = [
         read_code(make_code(pool.key, version=v, **bound), [pool.key.public]) for v in versions
     ]
-    await pool.server("alpha").install_license(write_license_file(None, 1, codes))
+    await pool.server("alpha").admin.change_handlers.install_license(
+        write_license_file(None, 1, codes)
+    )
     await pool.advance(3)
     return codes, f"4.random.{pool.key.public.fingerprint}"
 

@@ -9,8 +9,9 @@ from licraft.api.pool_status import get_pool_status
 from licraft.cli.common.views.pool_summary import format_pool_summary
 from licraft.licensing.codes import make_code, read_code
 from licraft.licensing.license_file import write_license_file
+from licraft.schema.features import AllocationsRequest, BorrowingRequest
+from licraft.schema.problems import Problem
 from licraft.testing import InProcessPool
-from licraft.wire import AllocationsRequest, BorrowingRequest, Problem
 
 NO_SERVER = "No server can grant seats"
 NO_SEATS = "No seats can be granted"

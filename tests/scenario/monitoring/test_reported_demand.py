@@ -63,7 +63,7 @@ async def later(delay_s, job):
 
 async def report(pool, after_s=5.0, is_anonymous=False):
     await pool.advance(after_s)
-    log = b"".join([batch async for batch in pool.server("alpha").usage("", "")])
+    log = b"".join([batch async for batch in pool.server("alpha").activity.usage_log.read("", "")])
     if is_anonymous:
         events = msgspec.json.Decoder(PoolEvent).decode_lines(log)
         log = msgspec.json.Encoder().encode_lines(map(EventAnonymizer().anonymize, events))

@@ -63,7 +63,7 @@ async def assert_usage(pool, peak, seat_seconds, gaps=(), tolerance_s=0.5):
 async def report_usage(pool, server):
     now = datetime.fromtimestamp(pool.clocks[server].wall(), UTC)
     usage = UsageReportBuilder(ReportPeriod(now - timedelta(days=1), now, UTC))
-    log = [batch async for batch in pool.server(server).usage("", "")]
+    log = [batch async for batch in pool.server(server).activity.usage_log.read("", "")]
     usage.process_events(UsageLogReader().read([log]))
     return usage.build_report().features[0]
 
@@ -117,7 +117,7 @@ async def test_a_seat_that_moves_counts_once(failure, ending):
         token, began_s = await must_checkout(pool, "beta", 4), pool.now()
         await pool.advance(3.0)
         if failure == "drain":
-            await pool.server("beta").drain("beta", on=True)
+            await pool.server("beta").admin.change_handlers.drain("beta", on=True)
             await pool.advance(1.0)
         else:
             pool.crash("beta") if failure == "crash" else pool.log.isolate("beta")
@@ -237,7 +237,7 @@ async def test_an_offline_seat_that_goes_to_a_waiting_request_counts_once():
         waiting = asyncio.ensure_future(pool.checkout("gamma", request_for("bob", wait=20.0)))
         await pool.advance(2.0)
         beta.proposer._engine.lag_s = 0.8
-        await beta.return_offline("lap", OfflineReturn(parse_ticket(seat.ticket)[0].key))
+        await beta.clients.offline.check_in("lap", OfflineReturn(parse_ticket(seat.ticket)[0].key))
         await pool.checkin("gamma", (await waiting)[1].token)
         assert (await get_statement(pool)).features[0].peak == 1
         assert (await report_usage(pool, "alpha")).peak == 1

@@ -26,7 +26,7 @@ async def hold_and_write_off(pool):
 
 async def read_log(pool, name):
     """Return the number of write-offs in a server's usage log, and the reported seat-seconds."""
-    log = [batch async for batch in pool.server(name).usage("", "")]
+    log = [batch async for batch in pool.server(name).activity.usage_log.read("", "")]
     events = map(json.loads, b"".join(log).splitlines())
     now = datetime.fromtimestamp(pool.clocks[name].wall(), UTC)
     builder = UsageReportBuilder(ReportPeriod(now - timedelta(days=1), now, UTC))

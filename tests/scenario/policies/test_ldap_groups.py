@@ -66,7 +66,7 @@ def pool_fixture(directory):
 
 async def install(pool, text, seats=30, at="alpha"):
     await pool.install({"cad": seats})
-    answer = await pool.server(at).install_policy(PolicyRequest(text))
+    answer = await pool.server(at).admin.change_handlers.install_policy(PolicyRequest(text))
     assert not isinstance(answer, Problem), answer
     await pool.advance(1)
 
@@ -199,7 +199,9 @@ async def test_a_vanished_group_keeps_its_members_while_the_others_change(pool, 
 
 async def test_a_policy_is_installed_only_together_with_its_groups(pool, directory):
     async def refusal(anyway=True):
-        answer = await pool.server("beta").install_policy(PolicyRequest(ONLY_DESIGN, anyway))
+        answer = await pool.server("beta").admin.change_handlers.install_policy(
+            PolicyRequest(ONLY_DESIGN, anyway)
+        )
         assert (answer.status, pool.server("beta").state.policy.number) == (409, 0)
         return answer.detail
 
@@ -399,13 +401,13 @@ async def test_the_preview_reads_new_groups_and_stores_nothing(pool):
         await pool.install({"cad": 30})
         assert all([(await seat(pool, user)).token for user in ("ann", "carl")])
         await pool.advance(2)
-        found = await pool.server("beta").preview_policy(PolicyRequest(ONLY_DESIGN))
+        found = await pool.server("beta").admin.policy_preview.preview(PolicyRequest(ONLY_DESIGN))
         assert ([rule.refused for rule in found.rules], found.doubts) == ([[], ["carl"]], [])
         assert pool.server("beta").admin.ldap.list_groups().groups == []
 
 
 async def preview(pool, text):
-    return await pool.server("beta").preview_policy(PolicyRequest(text))
+    return await pool.server("beta").admin.policy_preview.preview(PolicyRequest(text))
 
 
 async def test_previews_share_a_recent_reading_but_an_installation_does_not(pool, directory):
@@ -452,11 +454,15 @@ async def test_a_restore_does_not_need_the_directory(pool, directory, more):
     directory.groups["design"] += [f"first.last.{number}" for number in range(more)]
     async with pool:
         await install(pool, ONLY_DESIGN)
-        saved = await pool.server("beta").saved()
+        saved = await pool.server("beta").admin.backups.create_backup()
     async with InProcessPool() as restored:
         server = restored.server("beta")
-        assert await server.restore(saved) is None
-        assert (await server.install_policy(PolicyRequest(ONLY_DESIGN, anyway=True))).number == 1
+        assert await server.admin.backups.restore(saved) is None
+        assert (
+            await server.admin.change_handlers.install_policy(
+                PolicyRequest(ONLY_DESIGN, anyway=True)
+            )
+        ).number == 1
         await restored.install({"cad": 30})
         assert await allowed(restored, "ann", "carl") == "ann"
 
@@ -514,7 +520,9 @@ async def test_a_stale_password_on_some_servers_is_sent_once_and_stops_no_other(
 
 async def test_an_administrator_can_retry_a_password_even_before_the_first_policy(pool, directory):
     async def install_or_explain():
-        return await pool.server("beta").install_policy(PolicyRequest(ONLY_DESIGN))
+        return await pool.server("beta").admin.change_handlers.install_policy(
+            PolicyRequest(ONLY_DESIGN)
+        )
 
     directory.accepted = "not set yet"
     async with pool:

@@ -43,7 +43,7 @@ def now(pool):
 
 
 async def replay(pool, builder, since=""):
-    log = [batch async for batch in pool.server("gamma").usage(since, "")]
+    log = [batch async for batch in pool.server("gamma").activity.usage_log.read(since, "")]
     builder.process_events(UsageLogReader().read([log]))
     return builder
 
@@ -53,7 +53,7 @@ async def report_usage(pool, begin):
     await pool.advance(5.0)  # Denials are logged after 3 s.
     listed = await pool.server("gamma").admin.views.list_checkouts(None, None, None)
     assert isinstance(listed, AuthorizationList)
-    offline = pool.server("gamma").offline().seats
+    offline = pool.server("gamma").clients.offline.list_seats().seats
     period, held = ReportPeriod(begin, now(pool), UTC), collect_held_checkouts(listed, offline)
     since = format_timestamp(begin.timestamp())
     usage = await replay(pool, UsageReportBuilder(period, current_checkouts=held), since)

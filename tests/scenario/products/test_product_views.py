@@ -77,7 +77,9 @@ def breakdown(pool, at):
 
 async def install_policy(pool, *rules):
     text = "number: 1\nrules:\n" + "".join(f"- {{{rule}}}\n" for rule in rules)
-    await resolve(pool.server(pool.leader).install_policy(PolicyRequest(text)))
+    await resolve(
+        pool.server(pool.leader).admin.change_handlers.install_policy(PolicyRequest(text))
+    )
     await pool.advance(1.0)
 
 
@@ -98,7 +100,7 @@ async def test_every_server_breaks_the_units_down_by_product():
         await pool.advance(REPORTED_S)
 
         for name in SERVERS:
-            (units,) = pool.server(name).features().features
+            (units,) = pool.server(name).admin.views.list_features().features
             assert (units.in_use, units.leveled, units.offline, units.booked) == (85, 20, 8, 25)
             used = {"sim": (3, 75), "solve": (10, 20), "view": (1, 10), "mesh": (1, 10)}
             assert breakdown(pool, name) == used
@@ -135,8 +137,10 @@ async def test_a_product_without_seats_can_be_looked_up_but_not_changed():
         assert (sim.in_use, sim.deployed, sim.entitled) == (1, 2, 3)
         assert [(each.price, each.in_use) for each in sim.prices] == [("25", 1), ("30", 0)]
         assert [(each.price, each.cap) for each in server.feature("units").products] == [("25", 4)]
-        assert [rule.idle for rule in server.rules("sim").rules] == [25]
-        refusal = await server.add_allocations("sim", AllocationsRequest(-1))
+        assert [rule.idle for rule in server.admin.views.list_rules("sim").rules] == [25]
+        refusal = await server.admin.change_handlers.add_or_retire_seats(
+            "sim", AllocationsRequest(-1)
+        )
         assert refusal.status == 409
         assert "paid with units" in refusal.detail
 
@@ -159,10 +163,12 @@ async def test_a_policy_check_outside_the_servers_knows_the_products(rules, warn
         await pool.install({"units": 100}, prices=[SIM, SOLVE])
         text = "number: 1\nrules:\n" + "".join(f"- {{{rule}}}\n" for rule in rules)
         server = pool.server("alpha")
-        features = server.features().features
+        features = server.admin.views.list_features().features
         found = preview_policy(read_policy(text), features, CheckoutPager([]), datetime.now(UTC))
         assert [warning in each.detail for each in found.doubts] == [True] * bool(warning)
-        assert found.doubts == (await server.preview_policy(PolicyRequest(text))).doubts
+        assert (
+            found.doubts == (await server.admin.policy_preview.preview(PolicyRequest(text))).doubts
+        )
 
 
 async def test_a_license_without_prices_has_no_new_fields():
@@ -170,7 +176,11 @@ async def test_a_license_without_prices_has_no_new_fields():
         await pool.install({"cad": 1})
         await take(pool, "alpha", "ann", "cad")
         server = pool.server("alpha")
-        views = server.features(), await check(pool, "alpha", "bob", "cad"), await server.queue()
+        views = (
+            server.admin.views.list_features(),
+            await check(pool, "alpha", "bob", "cad"),
+            await server.admin.queue.list_waiting(),
+        )
         text = msgspec.json.encode(views).decode()
         text = re.sub(r'"counts":{[^}]*}', "", text)  # These have the same keys for every license.
         assert not re.search("product|price|level|paid|alternatives|deadlock", text)
@@ -210,12 +220,15 @@ async def test_the_queue_and_the_denials_match_either_name():
         await pool.advance(4.0)
         server = pool.server("alpha")
 
-        (solve,) = (await server.queue("solve")).waiting
+        (solve,) = (await server.admin.queue.list_waiting("solve")).waiting
         assert (solve.place, solve.feature, solve.count) == (2, "units", 8)
         assert solve.product == FeatureCount("solve", 4)
-        assert (await server.queue("solve", solve.id)).waiting == [solve]
-        assert (await server.queue("units")).total == 2
-        found = {name: server.latest_denials(name, "").events for name in ("sim", "units", "solve")}
+        assert (await server.admin.queue.list_waiting("solve", solve.id)).waiting == [solve]
+        assert (await server.admin.queue.list_waiting("units")).total == 2
+        found = {
+            name: server.activity.denials.list_recent(name, "").events
+            for name in ("sim", "units", "solve")
+        }
         assert [len(events) for events in found.values()] == [1, 1, 0]
         events = [each.event for each in server.events.events_after(0)]
         announced = [each.product for each in events if each.kind is EventKind.WAITING]
@@ -373,7 +386,11 @@ async def hold_and_wait(pool, **more):
 
 
 def deadlock_alerts(pool, at):
-    return [each for each in pool.server(at).pool().concerns if each.code == "deadlock"]
+    return [
+        each
+        for each in pool.server(at).admin.views.pool_status().concerns
+        if each.code == "deadlock"
+    ]
 
 
 @pytest.mark.gate
@@ -386,7 +403,9 @@ async def test_groups_that_wait_for_each_other_are_reported_until_one_gives_way(
             (alert,) = deadlock_alerts(pool, name)
             assert alert.params["users"] == "ann on ws1,bob on ws1"
         assert "bob on ws1 holds 10 and waits for 10 more for mesh" in alert.text
-        assert (await pool.server("alpha").queue("mesh")).deadlocks == [alert.text]
+        assert (await pool.server("alpha").admin.queue.list_waiting("mesh")).deadlocks == [
+            alert.text
+        ]
 
         await pool.checkin("beta", held[1].token)
         await pool.advance(5.0)
@@ -446,7 +465,7 @@ async def test_a_step_counts_once_for_its_product_during_and_after_its_booking()
         await take(pool, "beta", "ann", "sim", booking="job")
         await pool.advance(REPORTED_S)
         assert [breakdown(pool, at) for at in SERVERS] == [{"sim": (3, 75)}] * 3
-        await resolve(pool.server("alpha").end_booking("job"))
+        await resolve(pool.server("alpha").clients.bookings.end("job"))
         await pool.advance(REPORTED_S)
         assert [breakdown(pool, at) for at in SERVERS] == [{"sim": (1, 25)}] * 3
 

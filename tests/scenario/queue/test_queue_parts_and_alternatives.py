@@ -406,7 +406,7 @@ async def test_a_request_for_a_proof_keeps_its_turn_before_one_that_needs_none(
         elif end == "revoke":
             await server.admin.change_handlers.revoke_checkout(held.id)
         else:
-            await server.return_offline(ticket.id, OfflineReturn(ticket.key))
+            await server.clients.offline.check_in(ticket.id, OfflineReturn(ticket.key))
         await pool.advance(1.5)
         assert first.result().proof
         await check_in(pool, first.result())

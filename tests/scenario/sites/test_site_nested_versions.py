@@ -13,7 +13,7 @@ async def install(pool, sequence, *versions, **terms):
     bound = terms | {"feature": "cad", "count": 1, "pool_key": pool.server("alpha").state.pool_key}
     codes = [make_code(pool.key, version=each, **bound) for each in versions]
     text = write_license_file(None, sequence, [read_code(c, [pool.key.public]) for c in codes])
-    await pool.server("alpha").install_license(text, force=True)
+    await pool.server("alpha").admin.change_handlers.install_license(text, force=True)
     await pool.advance(3)
 
 

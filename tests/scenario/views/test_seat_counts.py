@@ -212,7 +212,9 @@ async def test_a_borrow_is_described_with_its_unit_and_source():
         await request(pool, "beta", 30)
         await request(pool, "beta", 1, "solve")
         await pool.advance(2)
-        log = b"".join([batch async for batch in pool.server("beta").usage("", "")]).decode()
+        log = b"".join(
+            [batch async for batch in pool.server("beta").activity.usage_log.read("", "")]
+        ).decode()
         for seats in ("seats of cad", "units of pts"):
             assert re.search(rf"beta borrowed 15 {seats} from alpha", log)
 

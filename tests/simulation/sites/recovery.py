@@ -50,8 +50,8 @@ async def _write_off_laptops(company: Company):
     """Free the offline seats that were not returned, or a short run would mostly wait for them."""
     for office in company.offices:
         company.stop_clients(office)
-        for seat in office.find_leader().offline().seats:
-            await office.find_leader().write_off(seat.id)
+        for seat in office.find_leader().clients.offline.list_seats().seats:
+            await office.find_leader().admin.change_handlers.write_off_offline_seats(seat.id)
 
 
 def _find_limits(company: Company, site: Office, feature: str) -> EffectiveLimits:

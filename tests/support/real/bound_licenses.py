@@ -12,7 +12,7 @@ from support.real.processes import SHORT_LEASE_S, ServerPool
 
 def license_request(pool: ServerPool, at: str) -> dict[str, str]:
     """What `licraft license request` prints for the vendor."""
-    return json.loads(pool.licraft("pool", "request", "--json", at=at).stdout)
+    return json.loads(pool.licraft("license", "request", "--json", at=at).stdout)
 
 
 def bound_code(pool: ServerPool, key: str | None, feature: str = "cad", count: int = 30) -> str:

@@ -107,7 +107,7 @@ async def test_witnesses_count_toward_the_quorum_but_cannot_replace_a_server(wit
 async def test_drained_servers_cannot_replace_the_last_one_that_grants_seats():
     async with InProcessPool(3) as pool:
         for name, tolerated in (("beta", 1), ("gamma", 0)):
-            await pool.server("alpha").drain(name, on=True)
+            await pool.server("alpha").admin.change_handlers.drain(name, on=True)
             await pool.advance(2)
             seen = await figures(pool, "alpha")
             assert seen["licraft_pool_failures_tolerated"][()] == tolerated

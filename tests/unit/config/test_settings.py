@@ -425,7 +425,7 @@ def test_the_environment_overrides_scalars():
             "LICRAFT_LOG_LEVEL": "debug",
             "LICRAFT_DATA_DIR": "/srv/x",
             "LICRAFT_LICENSE_FILE": "y.lic",
-            "LICRAFT_SERVER": "beta",
+            "LICRAFT_SERVER_NAME": "beta",
             "LICRAFT_POOL": "2026",
             "LICRAFT_TOKENS_ADMIN": "a",
             "LICRAFT_TOKENS_CLIENT": "c",

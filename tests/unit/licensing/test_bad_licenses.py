@@ -134,7 +134,7 @@ def test_the_command_line_refuses_them_with_exit_status_4(tmp_path, command):
     key = tmp_path / "vendor.pub"
     key.write_text(public_text(VENDOR.key.public))
     arguments = {
-        "license verify": ["--key", str(key), "--pool", POOL],
+        "license verify": ["--pub", str(key), "--pool", POOL],
         "vendor inspect": ["--pub", str(key)],
     }[command]
     # What is good elsewhere: a file for another pool, and a code, can be looked at.

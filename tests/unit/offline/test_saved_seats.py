@@ -12,7 +12,7 @@ import pytest
 
 from licraft.errors import InvalidRequest, TextError
 from licraft.offline import by_hand, trusted_time
-from licraft.offline.saved_seats import OfflineSeatStore, SavedSeat
+from licraft.offline.saved_seats import SavedSeat, SavedSeats
 from licraft.offline.storage_directory import has_offline_seats, offline_directory
 from licraft.offline.text_exchange import (
     ResponsePayload,
@@ -38,7 +38,7 @@ def clock_fixture(monkeypatch):
 def files_fixture(tmp_path, monkeypatch, clock):
     """A machine's offline directory, with two seats of cad for seven days."""
     monkeypatch.setenv("LICRAFT_OFFLINE", str(tmp_path / "seats"))
-    files = OfflineSeatStore(clock)
+    files = SavedSeats(clock)
     files._machine = MACHINE
     moment = TrustedTime.from_wall_clock(clock)
     ticket = Ticket(
@@ -158,9 +158,9 @@ def test_a_program_that_is_killed_leaves_its_seat(files):
 def test_unwritable_directory_is_reported(tmp_path, monkeypatch, clock):
     (tmp_path / "file").write_text("")
     monkeypatch.setenv("LICRAFT_OFFLINE", str(tmp_path / "file" / "seats"))
-    files = OfflineSeatStore(clock)
+    files = SavedSeats(clock)
     with pytest.raises(InvalidRequest, match="set LICRAFT_OFFLINE to use another directory"):
-        by_hand.create_request_text(files, "cad", 7.0)
+        by_hand.ask(files, "cad", 7.0)
 
 
 def failing(number: int):
@@ -223,7 +223,7 @@ def test_missing_home_directory_is_reported(monkeypatch, clock, tmp_path):
     with pytest.raises(
         InvalidRequest, match="no home directory; set LICRAFT_OFFLINE to use another"
     ):
-        by_hand.create_request_text(OfflineSeatStore(clock), "cad", 7.0)
+        by_hand.ask(SavedSeats(clock), "cad", 7.0)
     assert list(tmp_path.iterdir()) == []
 
 
@@ -247,9 +247,7 @@ def test_directory_follows_the_platform_convention(monkeypatch, system, variable
 
 
 def test_the_days_of_a_seat_by_text_count_from_its_request(files, clock):
-    asked = decode_request_text(
-        by_hand.create_request_text(files, "sim", 3.0, 1, "", "ann", "lap7")
-    )
+    asked = decode_request_text(by_hand.ask(files, "sim", 3.0, 1, "", "ann", "lap7"))
     assert (asked.fingerprint, asked.minutes) == (MACHINE, 3 * 1440)
     clock.advance(DAY_S)  # on which the mail was on its way
     answer = encode_response_text(encode_id(asked.id), ResponsePayload(3 * DAY_S, b"0123456789"))
@@ -261,7 +259,7 @@ def test_the_days_of_a_seat_by_text_count_from_its_request(files, clock):
 
 
 def test_response_to_another_request_is_refused(files):
-    by_hand.create_request_text(files, "sim", 3.0)
+    by_hand.ask(files, "sim", 3.0)
     with pytest.raises(TextError, match="for another request, or several"):
         by_hand.accept(
             files, encode_response_text("k3m97qpx", ResponsePayload(3 * DAY_S, b"0123456789"))

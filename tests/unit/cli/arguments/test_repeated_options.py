@@ -33,7 +33,7 @@ def test_aliases_conflict_but_equal_values_and_a_wrapped_command_do_not(monkeypa
     monkeypatch.setattr(click.Command, "invoke", lambda *_: 9)
     for line, expected in {
         "why cad --user a --user b": (2, True),
-        "holders --at a --server-name=b": (9, True),
+        "holders --at a --at=b": (9, True),
         "seats borrowing cad --on --off": (9, True),
         "exec -n 1 cad -n 2 true": (9, True),
         "why cad --user a --user a --json --json": (9, False),

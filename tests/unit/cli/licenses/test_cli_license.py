@@ -57,7 +57,7 @@ def test_seats_for_another_pool_are_named_when_a_file_is_verified(tmp_path):
     ]
     path = tmp_path / "a.lic"
     path.write_text(write_license_file("acme", 1, codes))
-    result = CliRunner().invoke(cli, ["license", "verify", str(path), "--key", str(public)])
+    result = CliRunner().invoke(cli, ["license", "verify", str(path), "--pub", str(public)])
     assert result.exit_code == 0
     assert result.stderr == (
         "licraft: cad is for the pool `ACME`, not for `acme`: 9 seats cannot be used\n"

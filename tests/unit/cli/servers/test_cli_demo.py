@@ -227,7 +227,7 @@ def test_a_server_exit_is_reported_and_the_others_keep_running(start, port):
 )
 def test_failed_startup_shows_the_log_tails(start, port, tmp_path, behaviour, message):
     arguments = ("--port", str(port), "--servers", "1", "--dir", str(tmp_path / "pool"))
-    process = start(*arguments, behaviour=behaviour, LICRAFT_TTL="77s", LICRAFT_SERVER="beta")
+    process = start(*arguments, behaviour=behaviour, LICRAFT_TTL="77s", LICRAFT_SERVER_NAME="beta")
     output, errors = process.communicate(timeout=WAIT_S)
     assert process.returncode == 3
     assert "pool ready" not in output
@@ -288,7 +288,7 @@ def test_sample_license_is_bound_to_the_pool_and_one_feature_expires_soon(start,
     place = str(tmp_path / "pool")
     process = start("--port", str(port), "--servers", "1", "--dir", place)
     read_until(process.stdout, "Ctrl-C")
-    verify = ["license", "verify", f"{place}/demo.lic", "--key", f"{place}/vendor.pub", "--json"]
+    verify = ["license", "verify", f"{place}/demo.lic", "--pub", f"{place}/vendor.pub", "--json"]
     result = CliRunner().invoke(cli, [*verify, "--pool", "demo", "--pool-key", POOL_KEY])
     assert result.exit_code == 0, result.output
     codes = {code["feature"]: code for code in json.loads(result.output)["codes"]}
@@ -306,7 +306,7 @@ def test_products_are_paid_with_the_first_feature(start, port, tmp_path):
     sold = ("--feature", "units=100", "--feature", "cad=1", "--product", "solve=1:5,4:8")
     process = start("--port", str(port), "--servers", "1", "--dir", str(place), *sold)
     read_until(process.stdout, "Ctrl-C")
-    verify = ["license", "verify", f"{place}/demo.lic", "--key", f"{place}/vendor.pub", "--json"]
+    verify = ["license", "verify", f"{place}/demo.lic", "--pub", f"{place}/vendor.pub", "--json"]
     result = CliRunner().invoke(cli, [*verify, "--pool", "demo", "--pool-key", POOL_KEY])
     code = json.loads(result.output)["codes"][-1]
     assert (code["feature"], code["paid_with"], code["price"]) == ("solve", "units", "1:5,4:8")

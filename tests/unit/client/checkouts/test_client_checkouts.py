@@ -8,7 +8,8 @@ from typing import Any
 import msgspec
 import pytest
 
-from licraft.client.checkouts.checkout import CheckoutRequester, build_single_feature_request
+from licraft.client.checkouts.checkout import CheckoutRequester
+from licraft.client.checkouts.checkout_requests import build_single_feature_request
 from licraft.client.checkouts.held_seats import CheckoutManager
 from licraft.client.network.servers import ServerSelector
 from licraft.client.network.transport import ReceivedResponse, SingleServerLatch

@@ -8,7 +8,7 @@ import pytest
 from unit.client.whole_pool import CAD, TTL_S, WholePool
 
 from licraft.client import NoSeatsAvailable, PoolUnavailable
-from licraft.client.checkouts.checkout import WATCH_S
+from licraft.client.checkouts.checkout_hedging import WATCH_S
 from licraft.client.checkouts.crash_recovery import CrashRecovery
 from licraft.client.checkouts.server_watch import find_period_s
 from licraft.offline.checkout_records import CheckoutRecord, RecordedSeat

@@ -2,7 +2,7 @@
 
 import asyncio
 
-from licraft.offline.saved_seats import OfflineSeatStore
+from licraft.offline.saved_seats import SavedSeats
 
 
 async def checkout(client, seat, taken):
@@ -47,7 +47,7 @@ async def agrees(client, pool):
     """Query the pool, which also completes any interrupted operation."""
     await client.pool()
     await asyncio.sleep(1.0)
-    files = OfflineSeatStore()
+    files = SavedSeats()
     here = {seat.id: seat.saved.ticket.until for seat in files.all() if not seat.fault}
     kept = pool.kept()
     used = []

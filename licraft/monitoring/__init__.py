@@ -1,1 +1,0 @@
-"""Released import paths for HTTP bodies. They are defined in `licraft.schema`."""
