@@ -6,7 +6,7 @@ seats. Most take unused seats and are answered synchronously from memory. The re
 """
 
 import math
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 
 import msgspec
@@ -118,13 +118,6 @@ class CheckoutHandler:
         """
         if request.retry or request.id in self._retried_ids:
             return self._retry_checkout(request)
-        return self._start_checkout(request)
-
-    def _start_checkout(
-        self, request: CheckoutRequest
-    ) -> CheckoutResult | Awaitable[CheckoutResult]:
-        if request.instead_of:
-            return self._replace_checkout(request, request.instead_of)
         return self._checkout_once(request)
 
     def _checkout_once(
@@ -136,65 +129,61 @@ class CheckoutHandler:
     ) -> CheckoutResult | Awaitable[CheckoutResult]:
         """Admit a request on this server, and grant it from memory or pass it to the slow path.
 
-        `instead_of` is the token of a checkout whose seats the request may reuse. `seat_request`
-        and `code_filter` are for offline checkouts, which choose how to pay, share no seats, and
-        require more of their license code.
+        `_replace_checkout` calls back with `instead_of`, the token of a checkout whose seats may be
+        reused. `seat_request` and `code_filter` are for offline checkouts, which choose how to pay,
+        share no seats, and require more of their license code.
         """
+        if request.instead_of:
+            return self._replace_checkout(request, request.instead_of)
         denial = self._responses.check_can_grant()
         if denial is not None:
             return self._deny(seat_request or request_own_seats(request), denial)
-        client = client_fields(request.client)
-        grants = self._grants
-        id = request.id
-        asked = id or ""
-        sent = ""
-        if id is None or is_generated_id(id):
-            id = self._id_generator.next_id()
-        elif client.id:
-            id = sent = public_checkout_id(id, client.id)
-        else:
-            id = public_checkout_id(id, client.id)
-            client = self._id_generator.ensure_client_id(client, instead_of)
-            id = sent = grants.choose_checkout_id(id, request.feature, request.count, client)
-        options = (
-            DEFAULT_OPTIONS
-            if seat_request is None and not instead_of
-            else self._build_options(request, instead_of, code_filter)
-        )
-        term = self._inherit_time_limit(request, instead_of) if instead_of else None
-        if term is not None and isinstance(term, Problem):  # `isinstance` is slow if it fails.
-            return self._deny(request_own_seats(request), term)
-        relist = (
-            partial(self._list_choices, request, id) if request.wait and not seat_request else None
-        )
+        id, repeatable_id, client = self._choose_id(request, instead_of)
+        options = DEFAULT_OPTIONS
+        term = None
+        if instead_of or seat_request is not None:
+            options = self._build_options(request, instead_of, code_filter)
+            term = self._inherit_time_limit(request, instead_of) if instead_of else None
+            if isinstance(term, Problem):
+                return self._deny(request_own_seats(request), term)
         if seat_request is None and (
             request.feature in self._license_manager.terms.prices
             or request.alternatives
             or (request.booking and self._admission.pricing.has_alternatives(request))
         ):
-            alternatives = self._admission.pricing.list_alternatives(request)
-            if len(alternatives) > 1:
-                alternatives = [msgspec.structs.replace(each, id=id) for each in alternatives]
-                first = AcquireRequest(
-                    alternatives[:1], client, request.wait, options=options, term=term
-                )
-                return self._acquire_single_feature(first, asked, [alternatives], relist)
-            seat_request = alternatives[0]
-        plan = self._admission.admit_body(request, seat_request, client, sent, options)
+            ways = self._admission.pricing.list_alternatives(request)
+            if len(ways) > 1:
+                return self._acquire_single_feature(request, ways, id, client, options, term)
+            seat_request = ways[0]
+        plan = self._admission.admit_body(request, seat_request, client, repeatable_id, options)
         is_plain = plan is FAST_PATH_PLAN and seat_request is None and not request.nonce
         if is_plain and (response := self._grant_plain(id, request, client)) is not None:
             return 201, response
         seat_request = seat_request or request_own_seats(request)
         if isinstance(plan, GrantPlan):
-            if (
-                acquired := self._grant_at_once(id, seat_request, client, plan, options, term)
-            ) is not None:
-                return 201, self._responder.respond(acquired, asked)
+            acquired = self._grant_at_once(id, seat_request, client, plan, options, term)
+            if acquired is not None:
+                return 201, self._responder.respond(acquired, request.id or "")
         elif not (request.wait and is_worth_waiting(plan)):
             return self._deny(seat_request, plan)
-        parts = [msgspec.structs.replace(seat_request, id=id)]
-        slow = AcquireRequest(parts, client, request.wait, options=options, term=term)
-        return self._acquire_single_feature(slow, asked, (), relist)
+        return self._acquire_single_feature(request, [seat_request], id, client, options, term)
+
+    def _choose_id(
+        self, request: CheckoutRequest, instead_of: str
+    ) -> tuple[str, str, ClientIdentity]:
+        """Return the checkout's ID, the ID that an earlier grant would have, and the client.
+
+        The second is empty if the ID is generated here, because no request can repeat that one.
+        """
+        client = client_fields(request.client)
+        id = request.id
+        if id is None or is_generated_id(id):
+            return self._id_generator.next_id(), "", client
+        id = public_checkout_id(id, client.id)
+        if not client.id:
+            client = self._id_generator.ensure_client_id(client, instead_of)
+            id = self._grants.choose_checkout_id(id, request.feature, request.count, client)
+        return id, id, client
 
     def _list_choices(self, request: CheckoutRequest, id: str) -> Choices:
         ways = self._admission.pricing.list_alternatives(request)
@@ -247,7 +236,7 @@ class CheckoutHandler:
             request.id, request.client.id if request.client else ""
         )
         parts = [msgspec.structs.replace(request, id=id)]
-        status, result = await self._retries.run(request, parts, self._start_checkout)
+        status, result = await self._retries.run(request, parts, self._checkout_once)
         return status, result if isinstance(result, Problem) else result[0]
 
     def _build_options(
@@ -345,24 +334,29 @@ class CheckoutHandler:
 
     async def _acquire_single_feature(
         self,
-        acquire_request: AcquireRequest,
-        asked: str,
-        choices: Choices,
-        relist: Callable[[], Choices] | None,
+        request: CheckoutRequest,
+        ways: Sequence[SeatRequest],
+        id: str,
+        client: ClientIdentity,
+        options: AdmissionOptions,
+        term: CheckoutTerm | None,
     ) -> CheckoutResult:
-        """Acquire seats for a single-feature request that could not be granted immediately."""
-        if (
-            not choices
-            and acquire_request.options is DEFAULT_OPTIONS
-            and self._claim_cache.is_busy()
-        ):
-            request = acquire_request.parts[0]
-            direct = await self._direct_claims.try_grant(request, acquire_request.client)
+        """Acquire seats in one of the `ways` to pay, for a request that may have to wait."""
+        asked = request.id or ""
+        ways = [msgspec.structs.replace(each, id=id) for each in ways]
+        first = ways[0]
+        choices: Choices = [ways] if len(ways) > 1 else ()
+        if not choices and options is DEFAULT_OPTIONS and self._claim_cache.is_busy():
+            direct = await self._direct_claims.try_grant(first, client)
             if isinstance(direct, Problem):
-                return self._deny(request, direct)
+                return self._deny(first, direct)
             if direct is not None:
-                self._borrower.borrow_if_needed(self._grants.queue(request.feature))
+                self._borrower.borrow_if_needed(self._grants.queue(first.feature))
                 return 201, self._responder.respond(direct, asked)
+        # An offline checkout, which has a code filter, has already chosen how to pay.
+        may_relist = request.wait and options.code_filter is None
+        relist = partial(self._list_choices, request, id) if may_relist else None
+        acquire_request = AcquireRequest([first], client, request.wait, options=options, term=term)
         status, response = await self.acquire(acquire_request, asked, choices, relist)
         return status, response if isinstance(response, Problem) else response[0]
 
