@@ -25,7 +25,7 @@ from licraft.server.checkout.ending.site_excess import ExcessTerminator
 from licraft.server.checkout.ending.termination import CheckoutTerminator
 from licraft.server.checkout.failover import FailoverHandler
 from licraft.server.checkout.heartbeat_forwarding import CheckoutHeartbeat
-from licraft.server.checkout.license_proofs import ProofIssuer
+from licraft.server.checkout.license_proofs import ParsedNonce, ProofIssuer
 from licraft.server.checkout.model.responses import ResponseBuilder
 from licraft.server.checkout.modes.seat_modes import SeatModes
 from licraft.server.checkout.quotas.quota_claimer import QuotaClaimer
@@ -109,6 +109,7 @@ class HeartbeatCheckinHandler:
         site = self._responses.site
         if site is not None and site.clock.age_s() is None:
             return 503, site.unconfirmed_lease_error()
+        nonce = ParsedNonce(request.nonce) if request.nonce else None
         entries: list[HeartbeatEntry] = []
         waiting: _Waiting = {}
         idle = request.idle or ()
@@ -119,15 +120,15 @@ class HeartbeatCheckinHandler:
                 entry.result = result
             else:
                 waiting[entry] = asyncio.ensure_future(result)
-        if waiting or (request.nonce and any(e.result.status == "converted" for e in entries)):
+        if waiting or (nonce is not None and any(e.result.status == "converted" for e in entries)):
             response = asyncio.ensure_future(
-                self._finish_later(request, entries, waiting, is_forwarded)
+                self._finish_later(request, nonce, entries, waiting, is_forwarded)
             )
             # Leave no task waiting if the caller is canceled, even before `_finish_later` starts.
             response.add_done_callback(lambda _: [each.cancel() for each in waiting.values()])
             return response
         self._limit_renewals(entries)
-        return self._respond(request, entries, is_forwarded)
+        return self._respond(request, nonce, entries, is_forwarded)
 
     def _renew(
         self, entry: HeartbeatEntry, idle_s: float, request: HeartbeatRequest
@@ -175,6 +176,7 @@ class HeartbeatCheckinHandler:
     async def _finish_later(
         self,
         request: HeartbeatRequest,
+        nonce: ParsedNonce | None,
         entries: list[HeartbeatEntry],
         waiting: _Waiting,
         is_forwarded: bool,
@@ -188,9 +190,9 @@ class HeartbeatCheckinHandler:
         if denial is not None:
             return denial.status, denial
         self._limit_renewals(entries)
-        if request.nonce:
-            await self._proof_issuer.count_reacquired_seats(entries, request.nonce)
-        return self._respond(request, entries, is_forwarded)
+        if nonce is not None:
+            await self._proof_issuer.count_reacquired_seats(entries, nonce)
+        return self._respond(request, nonce, entries, is_forwarded)
 
     def _limit_renewals(self, entries: list[HeartbeatEntry]) -> None:
         """End or shorten renewals, as the policy, a site's lease and an expired license require."""
@@ -205,11 +207,15 @@ class HeartbeatCheckinHandler:
             self._expiry.warn_of_grace_ends(entries)
 
     def _respond(
-        self, request: HeartbeatRequest, entries: list[HeartbeatEntry], is_forwarded: bool
+        self,
+        request: HeartbeatRequest,
+        nonce: ParsedNonce | None,
+        entries: list[HeartbeatEntry],
+        is_forwarded: bool,
     ) -> HeartbeatsResult:
         proof = None
-        if request.nonce:
-            proof = self._proof_issuer.sign_renewals(entries, request.nonce, is_forwarded)
+        if nonce is not None:
+            proof = self._proof_issuer.sign_renewals(entries, nonce, is_forwarded)
         results = [each.result for each in entries]
         return 200, self._responses.build_heartbeat_response(
             results, request.servers_version, proof

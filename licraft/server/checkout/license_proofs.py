@@ -74,13 +74,19 @@ _NO_CLAIM = QuotaClaim((), "", 0)
 type _Seats = LedgerCheckout | TokenFields
 
 
-class _DeliveredCodes:
-    """What a heartbeat's nonce asks for, and the distinct license codes of its response."""
+class ParsedNonce:
+    """A heartbeat's nonce, with the proof version and the vendor keys that it asks for."""
 
-    def __init__(self, nonce: str) -> None:
-        self.nonce = nonce
-        self.vendors = parse_vendor_fingerprints(nonce)
-        self.proof_version = proof_version(nonce)
+    def __init__(self, text: str) -> None:
+        self.text = text
+        self.version = proof_version(text)
+        self.vendors = parse_vendor_fingerprints(text)
+
+
+class _DeliveredCodes:
+    """The distinct license codes of a heartbeat's response."""
+
+    def __init__(self) -> None:
         self.positions: dict[str, int] = {}
         self.codes: list[LicenseCode] = []
 
@@ -126,9 +132,9 @@ class ProofIssuer:
         """Whether any checkout has received a proof since the server started."""
         return bool(self._first_nonces)
 
-    def _shows_units(self, nonce: str) -> bool:
-        """Return whether a product's proof for this nonce includes what was paid."""
-        return proof_version(nonce) >= 4 and self._state.version >= _UNITS_MIN_VERSION
+    def _shows_units(self, version: int) -> bool:
+        """Return whether this version of a product's proof includes what was paid."""
+        return version >= 4 and self._state.version >= _UNITS_MIN_VERSION
 
     # -- checkouts --------------------------------------------------------------------------
 
@@ -157,15 +163,17 @@ class ProofIssuer:
         seats = ProvedSeats(
             asked, "granted", checkout.id, feature, count, round(ttl_s * 1000), shown.code_signature
         )
-        shows_units = product is not None and self._shows_units(nonce)
+        version = proof_version(nonce)
+        shows_units = product is not None and self._shows_units(version)
         if shows_units:
             seats = add_payment(seats, group.code_signature, checkout.units)
-        proof = self._proof_signer.sign_proof(nonce, (seats,))
+        proof = self._proof_signer.sign_proof(nonce, version, (seats,))
         proof.code = shown.code.code
-        self._proof_signer.add_renewal(proof, nonce, shown.code)
+        if self._proof_signer.may_be_renewed(shown.code):  # Parsing takes 1% of a checkout.
+            self._proof_signer.add_renewal(proof, shown.code, parse_vendor_fingerprints(nonce))
         if shows_units:
             proof.units_code = group.code.code
-            self._proof_signer.add_renewal(proof, nonce, group.code)
+            self._proof_signer.add_renewal(proof, group.code, parse_vendor_fingerprints(nonce))
         return proof, ttl_s
 
     def _look_up_codes(
@@ -293,7 +301,9 @@ class ProofIssuer:
 
     # -- heartbeats -------------------------------------------------------------------------
 
-    async def count_reacquired_seats(self, entries: Iterable[HeartbeatEntry], nonce: str) -> None:
+    async def count_reacquired_seats(
+        self, entries: Iterable[HeartbeatEntry], nonce: ParsedNonce
+    ) -> None:
         """Commit the claims that lost checkouts need for a proof, now that they have new seats."""
         for entry in entries:
             result = entry.result
@@ -309,54 +319,50 @@ class ProofIssuer:
             elif denial is not None:
                 entry.result = HeartbeatResult(result.id, "pending", retry_after=_RETRY_S)
 
-    def _misses_claim(self, result: HeartbeatResult, seats: _Seats, nonce: str) -> bool:
+    def _misses_claim(self, result: HeartbeatResult, seats: _Seats, nonce: ParsedNonce) -> bool:
         """Return whether a heartbeat got new seats that must be counted before their proof."""
         if result.status != "converted" or not seats.count:
             return False
-        provable = self._proof_signer.provable_seats(
-            seats.feature, parse_vendor_fingerprints(nonce)
-        )
+        provable = self._proof_signer.provable_seats(seats.feature, nonce.vendors)
         return (
             provable.needs_counting
             and not self._state.quotas.claims.get(result.id, _NO_CLAIM).proved
         )
 
-    def _filter_for_holder(self, fields: TokenFields, nonce: str) -> CodeFilter:
+    def _filter_for_holder(self, fields: TokenFields, nonce: ParsedNonce) -> CodeFilter:
         """Return what a license code must allow so that a running application can move to it."""
         terms = self._code_selector.terms_of(fields.id, fields.license_terms)
-        return CodeFilter(
-            fields.needs or None, vendors=parse_vendor_fingerprints(nonce), succeeds=terms
-        )
+        return CodeFilter(fields.needs or None, vendors=nonce.vendors, succeeds=terms)
 
     def sign_renewals(
-        self, entries: Iterable[HeartbeatEntry], nonce: str, is_forwarded: bool
+        self, entries: Iterable[HeartbeatEntry], nonce: ParsedNonce, is_forwarded: bool
     ) -> Proof | None:
         """Limit each renewal by its license codes, and return one proof for all of them.
 
         If the heartbeat `is_forwarded`, the server that answers the client signs it.
         """
         proved: list[ProvedSeats] = []
-        codes = _DeliveredCodes(nonce)
+        codes = _DeliveredCodes()
         for entry in entries:
             if entry.result.ttl is not None and (fields := self._find_holder(entry, nonce)):
-                seats = self._prove_renewal(entry, fields, codes, is_forwarded)
+                seats = self._prove_renewal(entry, fields, nonce, codes, is_forwarded)
                 if seats is not None:
                     proved.append(seats)
         # A response that renews nothing, such as the first one of a failover, has nothing to prove.
         # Clients of the earlier formats were promised a signature on every response.
-        if not proved and (codes.proof_version >= 3 or is_forwarded):
+        if not proved and (nonce.version >= 3 or is_forwarded):
             return None
-        proof = self._proof_signer.sign_proof(nonce, proved)
+        proof = self._proof_signer.sign_proof(nonce.text, nonce.version, proved)
         proof.codes = list(codes.positions) or None
         for code in codes.codes:
-            self._proof_signer.add_renewal(proof, nonce, code)
+            self._proof_signer.add_renewal(proof, code, nonce.vendors)
         return proof
 
-    def _find_holder(self, entry: HeartbeatEntry, nonce: str) -> TokenFields | None:
+    def _find_holder(self, entry: HeartbeatEntry, nonce: ParsedNonce) -> TokenFields | None:
         """Return the token that describes a renewed checkout, or None if it may get no proof."""
         result = entry.result
         if (checkout := self._find_locally_renewed(result)) is not None:
-            self._remember_first_nonce(checkout, nonce)
+            self._remember_first_nonce(checkout, nonce.text)
             return entry.read(checkout.token)
         if result.server in (None, self._server):
             return None
@@ -364,15 +370,20 @@ class ProofIssuer:
         return None if self._misses_claim(result, fields, nonce) else fields
 
     def _prove_renewal(
-        self, entry: HeartbeatEntry, fields: TokenFields, codes: _DeliveredCodes, is_forwarded: bool
+        self,
+        entry: HeartbeatEntry,
+        fields: TokenFields,
+        nonce: ParsedNonce,
+        codes: _DeliveredCodes,
+        is_forwarded: bool,
     ) -> ProvedSeats | None:
         """Limit one renewal's TTL by its license codes, and return its entry in the proof."""
         result, granted = entry.result, fields.license_terms
-        code_filter = CodeFilter(fields.needs or None, (), codes.vendors)
+        code_filter = CodeFilter(fields.needs or None, (), nonce.vendors)
         is_new = result.status == "converted"
         group = self._find_seat_code(fields, granted, code_filter)
         if group is None and (checkout := self._find_locally_renewed(result)) is not None:
-            self._propose_claim_if_room(checkout, fields, codes.nonce)
+            self._propose_claim_if_room(checkout, fields, nonce)
         terms = (
             group.terms if group else parse_terms(self._code_selector.terms_of(result.id, granted))
         )
@@ -387,14 +398,14 @@ class ProofIssuer:
         if is_forwarded or (is_new and shown is None and fields.product is not None):
             return None
         signature = ""
-        if shown is not None and codes.proof_version >= 3:
+        if shown is not None and nonce.version >= 3:
             result.license_code = codes.add(shown.code)
             signature = shown.code_signature
         asked = entry.fields.id if is_new else result.id
         seats = ProvedSeats(
             asked, result.status, result.id, *fields.requested, round(ttl_s * 1000), signature
         )
-        if fields.product is not None and shown and group and self._shows_units(codes.nonce):
+        if fields.product is not None and shown and group and self._shows_units(nonce.version):
             result.units_license_code = codes.add(group.code)
             seats = add_payment(seats, group.code_signature, 0)
         return seats
@@ -421,10 +432,11 @@ class ProofIssuer:
         self._last_license_state = seen
         for nonce, checkout in self._first_nonces.values():
             if self._grants.ledger.get(checkout.id) is checkout:
-                self._propose_claim_if_room(checkout, decode_trusted_token(checkout.token), nonce)
+                fields = decode_trusted_token(checkout.token)
+                self._propose_claim_if_room(checkout, fields, ParsedNonce(nonce))
 
     def _propose_claim_if_room(
-        self, checkout: LedgerCheckout, fields: TokenFields, nonce: str
+        self, checkout: LedgerCheckout, fields: TokenFields, nonce: ParsedNonce
     ) -> None:
         """Count a checkout that already has a license proof under the current license codes.
 

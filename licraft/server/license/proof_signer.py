@@ -21,13 +21,7 @@ from licraft.core.licenses.named_users import PlaceClass
 from licraft.core.pool.state import PoolState
 from licraft.licensing.codes import vendor_of
 from licraft.licensing.keys import VendorPublicKey
-from licraft.schema.license_proofs import (
-    Proof,
-    ProvedSeats,
-    encode_signed_message,
-    parse_vendor_fingerprints,
-    proof_version,
-)
+from licraft.schema.license_proofs import Proof, ProvedSeats, encode_signed_message
 from licraft.server.consensus.pool_key import PoolKey
 from licraft.server.context import ServerContext
 from licraft.server.license.renewals import RenewalFinder
@@ -106,22 +100,26 @@ class ProofSigner:
             key=self._cache_dependencies,
         )
 
-    def sign_proof(self, nonce: str, seats: Sequence[ProvedSeats]) -> Proof:
-        """Sign a license proof for `seats`, in the newest format that the client reads."""
+    def sign_proof(self, nonce: str, version: int, seats: Sequence[ProvedSeats]) -> Proof:
+        """Sign a license proof for `seats`, in this `version` of the signed message."""
         key = self.key
         server = self._server
         uplink = self._context.replicated.state.uplink
         licensed = key.public if uplink is None else uplink.connection.parent_key
-        text = encode_signed_message(proof_version(nonce), nonce, server, licensed, seats)
+        text = encode_signed_message(version, nonce, server, licensed, seats)
         if uplink is None:
             return Proof(licensed, server, key.sign(text))
         return Proof(licensed, server, key.sign(text), site=uplink.delegation)
 
-    def add_renewal(self, proof: Proof, nonce: str, code: LicenseCode) -> None:
+    def may_be_renewed(self, code: LicenseCode) -> bool:
+        """Return whether the license has a renewal for the feature of a code that expires."""
+        return code.expires is not None and self._renewals().is_renewed(code.feature)
+
+    def add_renewal(self, proof: Proof, code: LicenseCode, vendors: tuple[str, ...]) -> None:
         """Add the installed renewal, if there is one, of a code that the proof shows."""
-        if code.expires is None or not (finder := self._renewals()).is_renewed(code.feature):
+        if not self.may_be_renewed(code):
             return
-        if renewal := finder.find_last_renewal(code, parse_vendor_fingerprints(nonce)):
+        if renewal := self._renewals().find_last_renewal(code, vendors):
             proof.renewals = proof.renewals or {}
             proof.renewals[code.code.rpartition(".")[2]] = renewal.code
 
