@@ -99,11 +99,6 @@ def _get_ca_certs(context: ssl.SSLContext, binary_form: bool) -> list[Any]:
         return []
 
 
-def is_system_ca_file(path: str) -> bool:
-    """Return whether a file is the operating system's bundle of CAs."""
-    return os.path.realpath(path) in map(os.path.realpath, _SYSTEM_CA_FILES)
-
-
 def _load_system_cas(context: ssl.SSLContext) -> None:
     """Trust the system's CAs, even if Python brings an OpenSSL that was built for other paths.
 

@@ -37,7 +37,6 @@ echo 'events {} http { server { listen 127.0.0.1:443 ssl; root /srv/www;
 printf 'Port 3128\nBasicAuth ann secret\nLogFile "/srv/proxy.log"\n' > proxy.conf
 ip netns exec lan nginx -c /srv/nginx.conf
 ip netns exec lan tinyproxy -c /srv/proxy.conf
-echo https_proxy=http://ann:secret@10.0.0.1:3128 >> /etc/environment
 for user in admin ann bob; do useradd -m $user; done
 echo 'admin ALL=(ALL) NOPASSWD: ALL' > /etc/sudoers.d/admin
 cp licraft-*.tar.gz ~admin
@@ -95,7 +94,8 @@ def office(podman, tmp_path):
 def test_updates_an_address_change_and_an_uninstall(office):
     office.type(f"tar xf licraft-{__version__}-linux-*.tar.gz")
     setup = f"sudo licraft-{__version__}/bin/licraft setup"
-    printed = office.type(f"{setup} --vendor-key /srv/vendor/vendor.pub --license-updates")
+    updates = "--license-updates --proxy http://ann:secret@10.0.0.1:3128"
+    printed = office.type(f"{setup} --vendor-key /srv/vendor/vendor.pub {updates}")
     for zone in ("internal", "work"):
         assert f"opened TCP port 7700 in the zone {zone}" in printed
     assert "closed in the firewall's zone drop" in printed

@@ -43,7 +43,6 @@ FILES = [
     edit(
         "installed token", "/etc/licraft/client.token", "Zq3vX8kLm2Pw9RtY6uBn4HcJ7sDf1GaE5oKi0xMyT"
     ),
-    edit("proxy of the machine", "/etc/environment", "https_proxy=127.0.0.1", "127.0.0.1:80`"),
     edit("timer", f"{UNITS}/{TIMER}", "# mine", f"{TIMER} has your changes"),
     edit("daily unit", f"{UNITS}/licraft-daily.service", "Nice=19", "service has your changes"),
     Change("disabled timer", f"systemctl disable --now {TIMER}", TIMER_STATE, "is turned off"),

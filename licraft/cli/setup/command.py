@@ -136,8 +136,7 @@ class _Options:
     "--proxy",
     metavar="URL",
     callback=lambda _context, _option, text: text if text is None else _parse_proxy(text),
-    help=f"The HTTP proxy for license updates and notifications, or `{outbound.NO_PROXY}`; "
-    "default for license updates: https_proxy in the environment or in /etc/environment.",
+    help=f"The HTTP proxy for license updates and notifications, or `{outbound.NO_PROXY}`.",
 )
 @click.option(
     "--proxy-password-file",
@@ -153,8 +152,7 @@ class _Options:
 @click.option(
     "--ca-file",
     type=click.Path(path_type=Path, dir_okay=False),
-    help="Your company's CA certificate, if its proxy inspects TLS; default for license updates: "
-    "the file that SSL_CERT_FILE, REQUESTS_CA_BUNDLE or CURL_CA_BUNDLE names.",
+    help="Your company's CA certificate, if its proxy inspects TLS.",
 )
 @click.option(
     "--ttl",
@@ -347,7 +345,6 @@ def _set_up(layout: Layout, options: _Options) -> None:
     earlier = read_own_server(layout.pool)
     remaining += _apply_options(layout, options)
     remaining += outbound.save_settings(read_own_server(layout.pool), route)
-    had_updates = read_own_server(layout.pool).settings.license_updates
     _add_vendors(layout, options, bundled, keys[len(bundled) :])
     if isinstance(service, SystemService):
         move_data_to_system(read_own_server(layout.pool))
@@ -355,7 +352,8 @@ def _set_up(layout: Layout, options: _Options) -> None:
         # A server with an expired certificate could not be reached after it starts.
         with suppress(DeployError):
             daily.renew_if_due(layout, remaining)
-        outbound.start_on_same_route(layout.pool, service.start)
+        with outbound.hide_proxy_variables():
+            service.start()
         recovery.restore_state(layout, options.ttl_s, now=options.now)
         if options.ttl_s:
             capture_command(set_pool, "--ttl", f"{options.ttl_s:g}", "--dir", layout.pool)
@@ -364,7 +362,7 @@ def _set_up(layout: Layout, options: _Options) -> None:
             daily.expect_daily_backups(layout.pool, even_if_turned_off=service.is_fresh)
         earlier_hosts = [earlier.host, *pool_contents.list_client_hosts(earlier)]
         remaining += firewall.open_port(layout, earlier_hosts, is_requested=bool(options.firewall))
-        problems = outbound.try_downloads(layout.pool, service.start, had_updates=had_updates)
+        problems = outbound.check_license_updates(layout.pool)
         remaining += outbound.advise_on_route(read_own_server(layout.pool))
         output = handover.write_handover_files(layout, options.output)
     backup = daily.back_up(layout, quiet=True)

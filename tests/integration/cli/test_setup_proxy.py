@@ -1,4 +1,4 @@
-"""`licraft setup` adopts the environment's proxy and CA only for updates that need them."""
+"""`licraft setup` gives the server the proxy and the CA of its options, and no others."""
 
 import subprocess
 import sys
@@ -87,55 +87,33 @@ def blocked_url():
     return f"https://{HOST}:{free_ports(1)[0]}"
 
 
-def test_updates_get_the_proxy_and_alerts_keep_their_route(office, blocked_url):
+def test_the_proxy_of_the_shell_is_only_mentioned(office, blocked_url):
+    printed = office.create(blocked_url, "--license-updates", **office.shell)
+    assert "gets no updates" in printed
+    assert f"`--proxy http://ann@{office.proxy.address} --proxy-password-file FILE`" in printed
+    assert (office.outbound, office.proxy.got) == (None, [])
+
+    words = "--proxy", f"http://ann@{office.proxy.address}", "--proxy-password-file", "-"
+    assert "--ca-file" in office.setup(*words, stdin="Zq%41 ä\n", **office.shell)
+    printed = office.setup("--ca-file", office.tls[0], **office.shell)
+    assert "gets no updates" not in printed
+    assert "not configured to use" not in printed
+    assert office.web.got
+    assert set(office.proxy.got) == {("CONNECT", "ann:Zq%41 ä")}
+    assert "Zq" not in office.pool.with_suffix(".log").read_text()
+
+
+def test_alerts_keep_their_route_until_the_exception_is_removed(office, blocked_url):
     office.create(blocked_url)
     office.add_alerts()
-    office.setup(**office.shell)
-    assert office.outbound is None
-
-    printed = office.setup("--license-updates", **office.shell)
-    assert f"{office.proxy.address}, only for license updates" in printed
-    assert "gets no updates" not in printed
-    assert office.web.got
-    assert office.outbound.keys() == {"proxy", "no_proxy", "ca_file"}  # Release 1.0 knows these.
+    words = "--proxy", office.shell["https_proxy"], "--no-proxy", "<notifications>"
+    assert f"{office.proxy.address}, only for license updates" in office.setup(*words)
     office.run("notify")
-    assert set(office.proxy.got) == {("CONNECT", "ann:Zq#")}
+    assert office.proxy.got == []
 
-    words = "--no-proxy", "a.example", "--proxy-password-file", "-"
-    assert "Notifications now use the proxy" in office.setup(*words, stdin="Zq%41 ä\n")
+    assert "Notifications now use the proxy" in office.setup("--no-proxy", "a.example")
     assert f"through the proxy {office.proxy.address}" in office.run("notify", status=1)
-    assert ("POST", "ann:Zq%41 ä") in office.proxy.got
-    assert "Zq" not in office.pool.with_suffix(".log").read_text()
-    office.run("status", "--json")
-
-
-def test_a_new_pool_gets_the_proxy_for_its_updates(office, blocked_url):
-    assert "gets no updates" not in office.create(blocked_url, "--license-updates", **office.shell)
-    assert office.outbound.keys() == {"proxy", "ca_file"}
-    assert office.web.got
-
-
-def test_updates_that_do_not_need_the_proxy_stay_direct(office):
-    with run_empty_site(HOST, *office.tls) as web:
-        assert "--ca-file" in office.create(web.url, "--license-updates")
-        assert "gets no updates" not in office.setup(**office.shell)
-        assert office.outbound.keys() == {"ca_file"}
-        office.setup("--no-license-updates")
-        office.setup("--license-updates", **office.shell)
-        assert office.proxy.got == []
-        web.get_status = 200
-        assert "the file is empty" in office.setup(**office.shell)
-    assert office.outbound.keys() == {"ca_file"}
-
-
-def test_failing_updates_get_the_proxy_only_if_it_helps(office, blocked_url):
-    assert "needs a proxy" in office.create(blocked_url, "--license-updates")
-    office.web.get_status = 503
-    assert "gets no updates" in office.setup(**office.shell)
-    assert office.outbound is None
-    office.web.get_status = 404
-    assert "gets no updates" not in office.setup(**office.shell)
-    assert office.outbound.keys() == {"proxy", "ca_file"}
+    assert ("POST", "ann:Zq#") in office.proxy.got
 
 
 def test_a_replaced_process_does_not_inherit_the_proxy_of_the_shell(office, blocked_url):

@@ -2,8 +2,6 @@
 
 import io
 import os
-import sys
-from types import SimpleNamespace
 
 import pytest
 from cryptography import x509
@@ -20,7 +18,6 @@ from licraft.system.outbound import Route
 
 @pytest.fixture
 def pool(tmp_path, monkeypatch):
-    monkeypatch.setattr(outbound, "_MACHINE_VARIABLES", tmp_path / "environment")
     monkeypatch.setattr(os, "environ", {})
     server = PlannedServer("alpha", "10.0.0.11", 7700, 7800, https=True)
     create_pool(tmp_path / "pool", "office", server, 600)
@@ -34,23 +31,17 @@ def save(pool, proxy=None, password=None, ca_file=None):
     return read_own_server(pool).settings.outbound
 
 
-@pytest.mark.parametrize("platform", ["linux", "win32"])
-def test_a_given_proxy_gets_the_machines_exceptions_and_ca(platform, pool, tmp_path, monkeypatch):
-    monkeypatch.setattr(outbound, "sys", SimpleNamespace(**vars(sys) | {"platform": platform}))
+def test_only_the_given_settings_are_saved_and_then_kept(pool, tmp_path):
     ca, _ = self_signed(tmp_path)
-    (tmp_path / "environment").write_text(
-        f'export CURL_CA_BUNDLE="{ca}"\nno_proxy=a.example, b.example # ours\n'
-    )
+    os.environ |= {"https_proxy": "other:1", "no_proxy": "a.example", "CURL_CA_BUNDLE": str(ca)}
+    assert save(pool).proxy is None
     saved = save(pool, "ann:p#://w@proxy:3128")
     assert saved.proxy == "http://ann:p%23%3A%2F%2Fw@proxy:3128"
     assert not read_own_server(pool).config.stat().st_mode & 0o077
-    if platform == "win32":
-        assert (saved.no_proxy, saved.ca_file) == ("", None)
-    else:
-        assert saved.no_proxy == "a.example,b.example"
-        assert saved.ca_file.read_text() == ca.read_text()
-        described = outbound.describe_proxy(saved)
-        assert described == "http://proxy:3128, with the CAs in outbound-ca.crt"
+    assert (saved.no_proxy, saved.ca_file) == ("", None)
+    assert save(pool, ca_file=ca) == save(pool)
+    described = outbound.describe_proxy(save(pool))
+    assert described == "http://proxy:3128, with the CAs in outbound-ca.crt"
     assert save(pool, "none").proxy == save(pool).proxy == ""
 
 
@@ -97,10 +88,9 @@ def test_whitespace_around_a_password_gets_a_warning(pool, password):
     assert "cret" not in advice
 
 
-def test_an_unused_proxy_is_named_if_there_are_web_channels(pool):
-    os.environ["https_proxy"] = "http://ann:secret@proxy:3128"
+def test_an_unused_proxy_is_named(pool):
     assert outbound.advise_on_route(read_own_server(pool)) == []
-    set_config_key(read_own_server(pool), "notify", {"webhook": {"url": "http://chat/a"}}, "")
+    os.environ["https_proxy"] = "http://ann:secret@proxy:3128"
     (advice,) = outbound.advise_on_route(read_own_server(pool))
     assert "`--proxy http://ann@proxy:3128 --proxy-password-file FILE`" in advice
     save(pool, "none")
