@@ -1,7 +1,5 @@
 """`licraft exec`: run a command while holding seats. Not available on Windows."""
 
-import re
-
 import click
 from click.core import ParameterSource
 
@@ -18,23 +16,18 @@ from licraft.cli.common.parameters.options import (
 from licraft.cli.common.parameters.param_types import CountParam, DurationParam
 from licraft.cli.common.parameters.repeated_options import WrapperCommand, check_repeated_options
 from licraft.cli.common.terminal.errors import report_checkout_failure
+from licraft.cli.common.terminal.messages import print_message
 from licraft.cli.exec.runner import DEFAULT_KILL_AFTER_S, run_with_seats
 from licraft.cli.exec.supervisor import FALLBACK_GRACE_S
-from licraft.errors import ClientError
+from licraft.errors import ClientError, UnknownFeature
 from licraft.util.exit_statuses import DENIED
-
-_FEATURE_WITH_COUNT = re.compile(r"[^/]+=[0-9]+")
-"""Matches FEATURE=N. A feature name cannot contain a slash, so `./run=2` is a command."""
 
 
 class _ExecCommand(WrapperCommand):
     """A click command that takes another command line as its last arguments, like nice(1).
 
-    Normally the first argument is the feature, and the rest is the command to run. For example,
-    `licraft exec cad sim -- x` runs `sim -- x`, as in earlier releases.
-
-    If the first or second argument has a seat count, all arguments before `--` are features. For
-    example, `licraft exec cad=1 sim -- x` checks out `cad` and `sim`, and runs `x`.
+    All arguments before the first `--` are features. Without `--`, only the first one is, and the
+    rest is the command to run.
     """
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
@@ -59,7 +52,7 @@ class _ExecCommand(WrapperCommand):
         words, _ = consume_options(args)
         features = words[:1]
         command, ended = consume_options(words[1:])
-        if "--" in command and any(map(_FEATURE_WITH_COUNT.fullmatch, [*features, command[0]])):
+        if "--" in command:
             while command and not ended:
                 features.append(command[0])
                 command, ended = consume_options(command[1:])
@@ -120,7 +113,7 @@ def exec(
 ) -> int:
     """Check out seats, run a command, check them in.
 
-    To request several features, give the first one a count and put `--` before CMD. Either all
+    Every word before `--` is a feature or an option of this command. With several features, all
     seats are granted or none. The seats are held until CMD and all processes that it started have
     exited. With --or, CMD gets the first of the features that is available, and reads which one it
     is from LICRAFT_FEATURE.
@@ -161,6 +154,9 @@ def exec(
     try:
         return call_with_feature_counts(pool_options, [feature, *more], count, run_with)
     except ClientError as error:
-        return report_checkout_failure(
+        status = report_checkout_failure(
             error, as_json=pool_options.as_json, denied_status=no_seat_status
         )
+        if more and isinstance(error, UnknownFeature) and not pool_options.as_json:
+            print_message("every word before `--` is a feature: put `--` in front of the command")
+        return status

@@ -63,8 +63,8 @@ def parse_exec_args(args: Sequence[str]) -> dict[str, Any] | None:
     job["requested_seats"] = {feature: job.pop("count", 1)}
     if left and left[0] == "--":
         left = left[1:]
-    elif left and left[0].startswith("-"):
-        return None
+    elif left and (left[0].startswith("-") or "--" in left):
+        return None  # Another option, or several features
     job["command"] = tuple(left)
     return job if left else None
 

@@ -308,7 +308,7 @@ def _exec_in_child(
     except FileNotFoundError:
         quoted = len(command) == 1 and " " in name
         step = "; give the command and its arguments without quotes around them" if quoted else ""
-        if "--" in command or name.partition("=")[2].isdecimal():
+        if name.partition("=")[2].isdecimal():
             step = "; for several features write `licraft exec cad=1 sim=1 -- COMMAND`"
         print_message(f"{name}: command not found{step}")
         status = NOT_FOUND

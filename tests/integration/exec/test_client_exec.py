@@ -77,7 +77,8 @@ def test_exec_returns_the_exit_status_of_the_command(pool, command, status, said
         ("-- printf '%s ' a -n 4", 1),
         ("-n 2 printf '%s ' a -n 4", 2),
         ("-n2 --wait=5 -- printf '%s ' a -n 4", 2),
-        ("printf '%s ' a -n 4 -- --wait x --help --no-such-option", 1),
+        ("printf '%s ' a -n 4 --wait x --help --no-such-option", 1),
+        ("-- printf '%s ' a -n 4 -- --wait x", 1),
     ],
 )
 def test_options_end_at_the_first_word_of_the_command(pool, words, count):

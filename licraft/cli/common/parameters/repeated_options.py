@@ -5,11 +5,6 @@ from copy import copy
 
 import click
 
-from licraft.cli.common.terminal.messages import print_message
-
-NOT_OVERRIDABLE = frozenset({"--machine", "--user", "--host"})
-"""Whoever repeats one of these means both values. Others may override a wrapper script's."""
-
 
 class WrapperCommand(click.Command):
     """A command whose arguments include another command line, so it checks its own options."""
@@ -28,7 +23,7 @@ def check_command_line(
 
 
 def check_repeated_options(context: click.Context, args: Sequence[str]) -> None:
-    """Raise a usage error if a value would be lost, or print a note if it is overridden."""
+    """Raise a usage error if an option that takes one value is given different ones."""
     if context.resilient_parsing:
         return
     options = [copy(each) for each in context.command.params if isinstance(each, click.Option)]
@@ -41,9 +36,6 @@ def check_repeated_options(context: click.Context, args: Sequence[str]) -> None:
     except click.UsageError:
         return  # The command's own parser reports the mistake, or prints the help.
     for option in single:
-        if len(set(values.get(option.name or "", ()))) < 2:
-            continue
-        name = "/".join([max(option.opts, key=len), *option.secondary_opts])
-        if NOT_OVERRIDABLE.intersection(option.opts):
+        if len(set(values.get(option.name or "", ()))) > 1:
+            name = "/".join([max(option.opts, key=len), *option.secondary_opts])
             context.fail(f"{name} is given more than once, but this command takes only one value")
-        print_message(f"{name} is given more than once: the last value applies")

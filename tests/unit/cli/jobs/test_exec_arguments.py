@@ -19,10 +19,10 @@ def read_fixture(monkeypatch):
 @pytest.mark.parametrize(
     ("line", "seats", "command"),
     [
-        # As in every release.
-        ("cad sim -- x", {"cad": 1}, "sim -- x"),
-        ("cad make j=2 -- x", {"cad": 1}, "make j=2 -- x"),
-        ("cad ./run=2 -- x", {"cad": 1}, "./run=2 -- x"),
+        ("cad sim -- x", {"cad": 1, "sim": 1}, "x"),
+        ("cad sim -n 2 cam=3 -- x", {"cad": 2, "sim": 2, "cam": 3}, "x"),
+        ("cad -- git log -- x", {"cad": 1}, "git log -- x"),
+        ("-- cad -- git log -- x", {"cad": 1}, "git log -- x"),
         ("cad -- sim=2 -- x", {"cad": 1}, "sim=2 -- x"),
         ("cad N=2 x", {"cad": 1}, "N=2 x"),
         # With counts.
@@ -41,6 +41,7 @@ def test_features_and_command(read, line, seats, command):
     ("line", "said"),
     [
         ("cad=1 cad=2 -- x", "given twice"),
+        ("cad ls -l -- x", "No such option"),
         ("cad=1 sim=0 -- x", "the count of 'sim'"),
         ("cad=two -- x", "the count of 'cad'"),
         ("cad=1,sim=2 -- x", "write a space"),
