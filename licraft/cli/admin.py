@@ -8,6 +8,7 @@ import click
 from licraft.cli.common.parameters.options import PoolOptions, with_pool_options
 from licraft.cli.common.terminal.output import (
     Columns,
+    make_output_private,
     print_json,
     print_message,
     print_table,
@@ -51,6 +52,7 @@ def add(pool_options: PoolOptions, name: str, role: str) -> None:
     \b
     licraft admin add erika --role administers --token-file admin.token
     """
+    make_output_private()
     with pool_options.create_client() as client:
         made = client.add_administrator(name, role)
     pool_options.print_result(made, made.token)

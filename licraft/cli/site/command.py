@@ -111,8 +111,8 @@ def add(pool_options: PoolOptions, name: str, changes: LimitChanges) -> None:
         settings = apply_changes(changes, before)
         limits = before | settings.features | ({"": settings.defaults} if settings.defaults else {})
         exceptions = list_site_exceptions(client, name, limits)
+        make_output_private()
         file = replace(client.add_site(name, settings), ca=ca)
-    make_output_private()
     pool_options.print_result(file, format_site_file(file))
     for warning in (*find_ineffective_limits(changes, limits, features), *exceptions):
         print_message(warning)

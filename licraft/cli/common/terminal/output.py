@@ -8,7 +8,6 @@ import re
 import stat
 import sys
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from contextlib import suppress
 from itertools import repeat
 from operator import attrgetter
 from typing import Literal, NamedTuple
@@ -17,6 +16,7 @@ from licraft.cli.common.terminal.messages import format_seats as format_seats
 from licraft.cli.common.terminal.messages import is_stderr_terminal as is_stderr_terminal
 from licraft.cli.common.terminal.messages import print_message as print_message
 from licraft.cli.common.terminal.messages import sanitize_for_terminal as sanitize_for_terminal
+from licraft.errors import InvalidRequest
 
 type Columns[T] = Mapping[str, Callable[[T], object]]
 """Maps each column heading of a table to a function that returns a row's value for that column."""
@@ -228,7 +228,20 @@ def _print_table_on_terminal(columns: Sequence[TableColumn], optional: Sequence[
 
 
 def make_output_private() -> None:
-    """Let only the owner read a file to which the shell has redirected standard output."""
-    with suppress(OSError, ValueError, AttributeError):  # No descriptor, or not ours
-        if sys.platform != "win32" and stat.S_ISREG(os.fstat(sys.stdout.fileno()).st_mode):
-            os.fchmod(sys.stdout.fileno(), 0o600)
+    """Let only the owner read a file to which the shell has redirected standard output.
+
+    Call this before creating a secret to print. Raises InvalidRequest if others can still read it.
+    """
+    try:
+        descriptor = sys.stdout.fileno()
+    except OSError, ValueError, AttributeError:  # It is closed, or captured in memory.
+        return
+    mode = os.fstat(descriptor).st_mode
+    if sys.platform != "win32" and stat.S_ISREG(mode) and mode & (stat.S_IRWXG | stat.S_IRWXO):
+        try:
+            os.fchmod(descriptor, 0o600)
+        except OSError as error:
+            raise InvalidRequest(
+                "the output contains a secret, and its file cannot be made private "
+                f"({error.strerror}): redirect it to a new file"
+            ) from None
