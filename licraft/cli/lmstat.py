@@ -17,6 +17,7 @@ from licraft.cli.common.unattended_connections import connect_to_each_pool
 from licraft.cli.flexnet import formatting, report
 from licraft.cli.flexnet.output import report_flexnet_error, write_lines
 from licraft.cli.flexnet.server_option import (
+    FlexnetError,
     license_path_option,
     list_flexnet_pools,
 )
@@ -84,7 +85,7 @@ def _optional_value_option(name: str, field: str, metavar: str, help: str) -> Ca
 @click.option("-a", "everything", is_flag=True, help="Show everything.")
 @click.option("-A", "only_in_use", is_flag=True, help="Show everything, but only features in use.")
 @_optional_value_option("-f", "feature", "FEATURE", "Show only this feature.")
-@_optional_value_option("-S", "vendor", "VENDOR", "Show the features of a vendor.")
+@_optional_value_option("-S", "vendor", "VENDOR", "Show the features of a vendor, named as by -vd.")
 @_optional_value_option("-s", "server", "SERVER", "Show the servers.")
 @_optional_value_option("-i", "licenses", "FEATURE", "Show the licenses, with their expiry dates.")
 @license_path_option
@@ -138,6 +139,8 @@ def lmstat(
     now = datetime.now()
     what = LmstatSelection(**wanted)
     if only_feature:
+        if {what.feature, what.licenses} - {None, "", only_feature}:
+            raise click.UsageError("name only one feature")
         what = what.limit_to(only_feature)
     try:
         sections = _build_pool_reports(list_flexnet_pools(pool_options, places), timeout_s, what)
@@ -196,6 +199,13 @@ def _build_status(client: Client, view: PoolView, selection: LmstatSelection) ->
             "seats at sites are shown as a reservation: `licraft holders` lists their users"
         )
     system = build_server_system(view, snapshot.license)
+    if selection.vendor and formatting.format_vendor(selection.vendor) not in system.vendors:
+        raise FlexnetError(
+            "The desired vendor daemon is down. (-97,121)",
+            -97,
+            f"the pool {view.pool} has no vendor {selection.vendor}: -S takes the ID of a vendor's "
+            f"key, which here is {' or '.join(system.vendors)}",
+        )
     return chain(
         system.format_server_lines(),
         system.format_vendor_lines(),

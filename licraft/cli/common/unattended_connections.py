@@ -28,15 +28,19 @@ _STATES_WITH_QUORUM = ("serving", "draining", "recovering", "removing", "witness
 
 
 def with_machine_token(pool_options: PoolOptions) -> PoolOptions:
-    """Return the options with the machine-wide access token filled in if no token was given."""
+    """Return the options with the machine-wide access token filled in if no token was given.
+
+    Nothing says which pool that token is for, so a server must recognize its fingerprint first.
+    """
     # On Windows, any user could create these paths.
     if pool_options.given_token or pool_options.known or os.name != "posix":
         return pool_options
     for path in MACHINE_TOKEN_FILES:
         if os.access(path, os.R_OK):
-            return PoolOptions(
-                pool_options.urls, pool_options.as_json, pool_options.ca, read_token(path)
-            )
+            options = pool_options.with_urls(*pool_options.urls)
+            options.given_token = read_token(path)
+            options.is_token_unverified = True
+            return options
     return pool_options
 
 
@@ -71,15 +75,10 @@ def connect_with_leader(
     Raise PoolUnavailable if there is no such server, because an isolated server may have stale
     data.
     """
-    from licraft.client import Client
 
     def connect(urls: tuple[str, ...]) -> Client:
-        return Client(
-            urls,
-            pool_options.token,
-            verify=pool_options.verify,
-            connect_timeout_s=min(1.0, timeout_s),
-            read_timeout_s=timeout_s,
+        return pool_options.with_urls(*urls).create_client(
+            connect_timeout_s=min(1.0, timeout_s), read_timeout_s=timeout_s
         )
 
     attempts = [

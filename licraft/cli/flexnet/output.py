@@ -8,7 +8,7 @@ from licraft.cli.common.terminal.errors import OK
 from licraft.cli.common.terminal.output import print_message
 from licraft.cli.common.unattended_connections import describe_error
 from licraft.cli.flexnet.report import NO_DATA, REFUSED
-from licraft.cli.flexnet.server_option import LicensePathError
+from licraft.cli.flexnet.server_option import FlexnetError
 from licraft.errors import LicraftError, PoolUnavailable
 from licraft.util.portable.files import is_broken_pipe
 
@@ -32,7 +32,7 @@ def write_lines(lines: Iterable[str]) -> int:
 def report_flexnet_error(exc: LicraftError) -> tuple[str, int]:
     """Print the real cause to standard error, and return FlexNet's error line and exit status."""
     print_message(describe_error(exc))
-    if isinstance(exc, LicensePathError):
+    if isinstance(exc, FlexnetError):
         text = exc.text
         error = exc.error
     elif isinstance(exc, PoolUnavailable) and exc.code == "unreachable":

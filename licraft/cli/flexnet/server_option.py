@@ -26,8 +26,8 @@ license_path_option = click.option(
 )
 
 
-class LicensePathError(LicraftError):
-    """A FlexNet license file is unreadable or has no SERVER line.
+class FlexnetError(LicraftError):
+    """A problem that FlexNet has its own error for, such as an unreadable license file.
 
     `text` and `error` are FlexNet's message and error number for the problem.
     """
@@ -42,7 +42,7 @@ def resolve_flexnet_servers(pool_options: PoolOptions, given: tuple[str, ...]) -
     """Return connection options for the servers that a FlexNet command should query.
 
     The servers are named by `-c`, by LM_LICENSE_FILE, or by licraft's own settings. Raise
-    LicensePathError or InvalidRequest if the servers cannot be determined.
+    FlexnetError or InvalidRequest if the servers cannot be determined.
     """
     return with_machine_token(_apply_license_path(pool_options, given))
 
@@ -66,7 +66,9 @@ def _apply_license_path(pool_options: PoolOptions, given: tuple[str, ...]) -> Po
     text = ",".join(given) or ("" if explicit else os.environ.get("LM_LICENSE_FILE", ""))
     if not text.strip():
         return pool_options
-    return pool_options.for_urls(*server_urls(",".join(_parse_license_path(text))))
+    options = pool_options.for_urls(*server_urls(",".join(_parse_license_path(text))))
+    options.is_token_unverified = bool(options.given_token)  # These may be other vendors' servers.
+    return options
 
 
 def _parse_license_path(text: str) -> list[str]:
@@ -92,11 +94,11 @@ def _read_server_lines(path: Path) -> list[str]:
         lines = read_text(path).splitlines()
     except TextError as error:
         reason = f"{error}; expected port@host or a license file"
-        raise LicensePathError("Cannot read license file. (-30,0)", -30, reason) from None
+        raise FlexnetError("Cannot read license file. (-30,0)", -30, reason) from None
     words = [line.split() for line in lines]
     servers = [each for each in words if len(each) >= 3 and each[0].upper() == "SERVER"]
     if not servers:
-        raise LicensePathError(
+        raise FlexnetError(
             "No SERVER line in license file. (-13,0)", -13, f"{path}: no SERVER line"
         )
     return [

@@ -124,6 +124,7 @@ def add(pool_options: PoolOptions, name: str, address: str, directory: Path, wit
     pool_options.load_defaults_from_directory(directory)
     with pool_options.create_client() as client:
         seen = client.pool()
+        _require_own_directory(directory, seen)
         generation = _wait_for_generation(client, seen, name, quiet=pool_options.as_json)
         planned = replace(planned, generation=generation, witness=witness)
         present = tuple(
@@ -237,6 +238,8 @@ def remove(
         pool_options.load_defaults_from_directory(directory)
     with pool_options.create_client() as client:
         seen = client.pool()
+        if directory:
+            _require_own_directory(directory, seen)
         if not yes:
             require_confirmation(
                 f"{name} would be removed from the pool {seen.pool} permanently, and could not "
@@ -342,6 +345,19 @@ def lead(pool_options: PoolOptions, name: str) -> None:
     with pool_options.create_client() as client:
         answer = client.lead(name)
     pool_options.print_result(answer, f"{answer.leader} is the leader, in term {answer.term}")
+
+
+def _require_own_directory(directory: Path, pool_view: PoolView) -> None:
+    """Raise CommandError if `directory` has the files of a pool other than the responding one."""
+    from licraft.provisioning.pool_directory import list_configuration_files, read_servers
+
+    if list_configuration_files(directory):
+        own = read_servers(directory)[0].settings.pool
+        if own != pool_view.pool:
+            raise CommandError(
+                f"{directory.absolute()} belongs to the pool {own}, but a server of the pool "
+                f"{pool_view.pool} responded: name the pool with --dir alone"
+            )
 
 
 def _wait_for_generation(client: Client, pool_view: PoolView, name: str, *, quiet: bool) -> int:

@@ -164,16 +164,7 @@ class _CurrentJob:
 
 def _create_short_timeout_client(pool_options: PoolOptions) -> Client:
     """Create a client with short timeouts, because the whole job is waiting for this command."""
-    from licraft.client import Client
-
-    pool_options = with_machine_token(pool_options)
-    return Client(
-        pool_options.urls,
-        pool_options.token,
-        verify=pool_options.verify,
-        connect_timeout_s=1.0,
-        read_timeout_s=2.0,
-    )
+    return with_machine_token(pool_options).create_client(connect_timeout_s=1.0, read_timeout_s=2.0)
 
 
 @click.command("slurm-job")

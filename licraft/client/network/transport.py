@@ -133,7 +133,7 @@ class Transport:
     ) -> None:
         """Create a transport. `file` provides the token and the CA, unless they are given.
 
-        An unverified token is withheld until the file's pool has recognized its fingerprint.
+        An unverified token is withheld from each server until it has recognized the fingerprint.
         """
         self._proxy = resolve_proxy(proxy)
         self.has_proxy = self._proxy is not None
@@ -148,12 +148,13 @@ class Transport:
         token = (token or "").strip().partition("\n")[0].rstrip()
         self._token_source = None if token else file
         self._withheld_token = ""
+        self._recognizing_urls: set[str] = set()
         self._ca_source = file if verify is None else None
         self._trusts_system_cas = not (self._ca_source and self._ca_source.content.ca)
         if token := token or (file.content.token if file else ""):
             if not (token.isascii() and token.isprintable()) or " " in token:
                 raise InvalidRequest("token: only visible ASCII characters are allowed")
-            if is_token_unverified and file and token != file.content.token:
+            if is_token_unverified and not (file and token == file.content.token):
                 self._withheld_token, token = token, format_fingerprint(token)
             self._headers["authorization"] = f"Bearer {token}"
         self.connect_timeout_s = math.inf if connect_timeout_s is None else connect_timeout_s
@@ -205,7 +206,7 @@ class Transport:
         if user:  # recorded in the audit log
             headers["licraft-user"] = quote(user, safe="@ ")
         request = self._build_request(method, url, path, headers, content)
-        sent_token = self._headers.get("authorization")
+        sent_token = self._get_headers(url).get("authorization")
         connect_s = connect_timeout_s or self.connect_timeout_s
         send = partial(
             self._send_on_connection, url, request, content or b"", connect_s, read_timeout_s, gate
@@ -232,13 +233,18 @@ class Transport:
         """Return whether a request that was rejected may succeed with another token."""
         if not isinstance(outcome, ReceivedResponse) or outcome.status != 401:
             return False
-        token = self._withheld_token if is_token_expected(outcome.body) else ""
+        if self._withheld_token and is_token_expected(outcome.body):
+            self._recognizing_urls.add(outcome.url)
         if self._token_source:  # An application may outlive the token of its connection file.
             self._token_source = self._token_source.reload()
-            token = self._token_source.content.token
-        if token:
-            self._headers["authorization"] = f"Bearer {token}"
-        return self._headers.get("authorization") != sent
+            if token := self._token_source.content.token:
+                self._headers["authorization"] = f"Bearer {token}"
+        return self._get_headers(outcome.url).get("authorization") != sent
+
+    def _get_headers(self, url: str) -> dict[str, str]:
+        if url in self._recognizing_urls:
+            return self._headers | {"authorization": f"Bearer {self._withheld_token}"}
+        return self._headers
 
     async def stream(
         self, url: str, path: str, headers: Mapping[str, str], on_chunk: Take, quiet_s: float
@@ -249,7 +255,7 @@ class Transport:
         only for an error response.
         """
         request = self._build_request("GET", url, path, headers, None)
-        sent_token = self._headers.get("authorization")
+        sent_token = self._get_headers(url).get("authorization")
         if unknown := await self._resolve_next_hop(url):
             return NoResponse(url, self._clock(), unknown, may_have_arrived=False)
         outcome = await self._send_on_connection(
@@ -286,7 +292,7 @@ class Transport:
         self, method: str, url: str, path: str, headers: Mapping[str, str], content: bytes | None
     ) -> h11.Request:
         parts = urlsplit(url)
-        fields = {"host": parts.netloc, **self._headers, **headers}
+        fields = {"host": parts.netloc, **self._get_headers(url), **headers}
         target = parts.path + path
         if self._proxy and parts.scheme == "http":
             target = url + path

@@ -48,7 +48,8 @@ def test_a_pods_backup_has_the_secrets_or_says_that_it_is_incomplete(
 ):
     pool, run = make_pool({"cad": 5}, servers=2, lease_s=SHORT_LEASE_S), tmp_path / "run"
     write_pod_directory(pool, run, monkeypatch)
-    done = pool.licraft("pool", "save", "acme.tgz", "--dir", str(run))
+    in_pod = "--dir", str(run), "--server", pool.urls["alpha"], "--token-file", "admin.token"
+    done = pool.licraft("pool", "save", "acme.tgz", *in_pod)
     assert (done.returncode, done.stderr, "contains its keys" in done.stdout) == (0, "", True)
     done = pool.licraft("pool", "restore", "acme.tgz", "--into", str(tmp_path / "restored"))
     files = dict(re.findall(r"(?:--from-file=|--set-file )([\w.]+)=(\S+)", done.stdout))
@@ -58,7 +59,7 @@ def test_a_pods_backup_has_the_secrets_or_says_that_it_is_incomplete(
         assert path.read_bytes() == (pool.directory / path.name).read_bytes()
 
     shutil.move(pool.directory / "pool.secret", tmp_path)
-    done = pool.licraft("pool", "save", "other.tgz", "--dir", str(run))
+    done = pool.licraft("pool", "save", "other.tgz", *in_pod)
     assert "is incomplete without its pool.secret" in done.stdout
     done = pool.licraft("pool", "restore", "other.tgz", "--into", str(tmp_path / "other"))
     assert (done.returncode, "is missing pool.secret" in done.stderr) == (2, True)

@@ -7,7 +7,7 @@ import sys
 import time
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import redirect_stderr, redirect_stdout
+from contextlib import redirect_stderr, redirect_stdout, suppress
 from dataclasses import dataclass
 from io import StringIO
 from typing import Literal, NoReturn
@@ -18,6 +18,7 @@ from support.external.lmstat_readers import by_lines, by_paragraphs, check
 from support.real.processes import SHORT_LEASE_S, ServerPool, wait_for
 from support.tokens.token_pool import check_out, run_token_pool
 
+from licraft.cli.common import unattended_connections
 from licraft.cli.lmutil import main as lmutil_main
 from licraft.cli.main import main as licraft_main
 
@@ -137,7 +138,10 @@ def test_other_lmstat_options(calm):
     ]
     (vendor,) = by_lines(lmstat(calm, "-lm", "-vd")).vendors
     assert f"Users of features served by {vendor}:\n\nUsers of cad:" in lmstat(calm, "-S", vendor)
-    assert "Users of cad:" not in lmstat(calm, "-S", "others", "-f", "cad")
+    unknown = lmutil(calm, "lmstat", "-c", port_at_host_list(calm), "-S", "others", "-f", "cad")
+    assert (unknown.status, "Users of cad:" in unknown.stdout) == (159, False)
+    assert "has no vendor others" in unknown.stderr
+    assert vendor in unknown.stderr
 
 
 def test_lmstat_options_add_up(calm):
@@ -172,6 +176,29 @@ def test_server_addresses_come_from_an_option_a_file_or_the_environment(calm, tm
         assert by_lines(lmstat(calm, "-c", given, "-a", **nowhere)).features == expected
         shown = lmstat(calm, "-a", LM_LICENSE_FILE=given, **nowhere)
         assert by_lines(shown).features == expected
+
+
+@pytest.mark.parametrize("is_machine_wide", [True, False])
+@pytest.mark.parametrize("is_listed_first", [True, False])
+def test_another_server_in_the_license_path_never_gets_the_token(
+    calm, monkeypatch, is_machine_wide, is_listed_first
+):
+    files = (calm.directory / "client.token",) if is_machine_wide else ()
+    monkeypatch.setattr(unattended_connections, "MACHINE_TOKEN_FILES", files)
+    with socket.create_server(("127.0.0.1", 0)) as other:
+        places = [port_at_host_list(calm), f"{other.getsockname()[1]}@127.0.0.1"]
+        path = ":".join(reversed(places) if is_listed_first else places)
+        token = "" if is_machine_wide else calm.client
+        shown = lmstat(calm, "-a", "-t", "2", LM_LICENSE_FILE=path, LICRAFT_TOKEN=token)
+        assert "Users of cad:" in shown
+        other.setblocking(False)
+        received = b""
+        with suppress(BlockingIOError):
+            while True:
+                with other.accept()[0] as connection:
+                    received += connection.recv(65536)
+    assert b"authorization" in received
+    assert calm.client.encode() not in received
 
 
 def test_files_that_name_no_server(calm, tmp_path):

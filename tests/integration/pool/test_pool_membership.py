@@ -296,9 +296,8 @@ def test_membership_commands_report_errors(make_pool, tmp_path):
     malformed = pool.licraft("server", "add", "beta", "nowhere:1", at="alpha")
     assert malformed.returncode == 2
     assert "HOST:APIPORT:PEERPORT" in malformed.stderr
-    elsewhere = pool.licraft(
-        "server", "add", "beta", "127.0.0.1:1:2", "--dir", str(tmp_path), at="alpha"
-    )
+    where = "--dir", str(tmp_path), "--server", pool.urls["alpha"], "--token-file", "admin.token"
+    elsewhere = pool.licraft("server", "add", "beta", "127.0.0.1:1:2", *where)
     assert elsewhere.returncode == 2
     assert "ca.key" in elsewhere.stderr
     add(pool, "beta", at="alpha")

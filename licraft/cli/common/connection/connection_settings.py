@@ -7,7 +7,7 @@ import os
 import re
 import sys
 from contextlib import suppress
-from functools import cached_property
+from functools import cached_property, partial
 
 from licraft.util.conventions import DEFAULT_API_PORT
 from licraft.util.conventions import DEFAULT_URL as DEFAULT_URL
@@ -16,6 +16,7 @@ TYPE_CHECKING = False  # Avoids importing `typing`, which is slow to load.
 if TYPE_CHECKING:
     import ssl
     from pathlib import Path
+    from typing import Any
 
     from licraft.cli.common.connection.pool_choice import KnownPool, PoolFinder
     from licraft.client import Client
@@ -83,11 +84,7 @@ class PoolOptions:
 
         if self.given_urls:
             return match_server_urls(self.known.connection, self.given_urls) or self.given_urls
-        urls = list_server_urls(self.known.connection)
-        if self.directory and not self.source and urls[0].startswith("http:"):
-            # Earlier releases used only this address, which may be a tunnel.
-            return tuple(dict.fromkeys((*urls, DEFAULT_URL)))
-        return urls
+        return list_server_urls(self.known.connection)
 
     def _list_default_urls(self) -> tuple[str, ...]:
         """Return the default URL, and if a demo runs there, those of its other servers.
@@ -103,7 +100,7 @@ class PoolOptions:
 
     @cached_property
     def is_token_unverified(self) -> bool:
-        """Whether a token was given without a pool, and so may not be for the installed one."""
+        """Whether the token may be another pool's, as when it was given without a pool."""
         is_named = self.given_urls or self.source or self.directory
         if not self.given_token or is_named or os.environ.get("LICRAFT_CONNECTION"):
             return False
@@ -141,7 +138,9 @@ class PoolOptions:
 
     def with_urls(self, *urls: str) -> PoolOptions:
         """Return a copy of these options with other URLs of the same pool."""
-        other = PoolOptions(urls, self.as_json, self.ca, self.token)
+        token = self.given_token if self.is_token_unverified else self.token
+        other = PoolOptions(urls, self.as_json, self.ca, token)
+        other.is_token_unverified = self.is_token_unverified
         other.urls = urls
         other.known = self.known
         other.verify = self.verify
@@ -203,6 +202,7 @@ class PoolOptions:
         self.directory = directory
         if self.given_token is None and (directory / "admin.token").exists():
             self.given_token = read_token(directory / "admin.token")
+            self.is_token_unverified = bool(self.given_urls)
         for name in CA_FILE_NAMES:
             with suppress(OSError):
                 self.trust_ca((directory / name).read_bytes())
@@ -212,25 +212,29 @@ class PoolOptions:
         self._added_cas.append(pem.decode("ascii", "ignore"))
         vars(self).pop("verify", None)
 
-    def create_client(self) -> Client:
+    def create_client(self, **timeouts: Any) -> Client:
         """Create a client for the pool. Use the client as a context manager."""
         from licraft.client import Client
         from licraft.client.network.configured_pools import ConfiguredPools
         from licraft.offline.connection_file import LoadedConnection
 
+        connect = partial(Client, **timeouts)
         known = self.known
+        if self.is_token_unverified and (self.given_urls or known is None):
+            pools = ConfiguredPools(self.urls, self.given_token, is_token_unverified=True)
+            return connect(verify=self.verify, connection=pools)
         if known is not None and self.is_token_unverified:
             file = LoadedConnection(str(known.source), known.connection, known.check_owner)
             pools = ConfiguredPools((), self.given_token, (file,), is_token_unverified=True)
-            return Client(verify=self.ca, connection=pools)
+            return connect(verify=self.ca, connection=pools)
         if self.given_urls or known is None or not known.source.is_file():
-            return Client(self.urls, self.token, verify=self.verify)
+            return connect(self.urls, self.token, verify=self.verify)
         # With the path, the client names the file in errors, and follows its replacement.
         verify = self.verify if self.source or self._added_cas else self.ca
         if known.check_owner:  # The client would trust any file at a path that is passed to it.
             file = LoadedConnection(str(known.source), known.connection, check_owner=True)
-            return Client(verify=verify, connection=ConfiguredPools((), self.given_token, (file,)))
-        return Client(None, self.given_token, verify=verify, connection=known.source)
+            return connect(verify=verify, connection=ConfiguredPools((), self.given_token, (file,)))
+        return connect(None, self.given_token, verify=verify, connection=known.source)
 
     def create_client_for_all_pools(self) -> Client:
         """Create a client that finds a booking or an offline seat in any installed pool."""

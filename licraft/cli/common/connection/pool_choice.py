@@ -73,9 +73,7 @@ class PoolFinder:
                 (each for each in known if match_server_urls(each.connection, self.urls)), None
             )
         if self.directory is not None:
-            with suppress(LicraftError):  # A container's files may need its variables.
-                return KnownPool(self.directory, read_source(self.directory))
-            return None
+            return KnownPool(self.directory, read_source(self.directory))
         known = self.list_candidates()
         if known:
             return _choose_pool(known, self._rate, takes_seats=self.takes_seats)

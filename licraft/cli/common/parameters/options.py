@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any, Concatenate
 
 import click
+from click.core import ParameterSource
 
 from licraft.cli.common.connection.connection_settings import DEFAULT_URL as DEFAULT_URL
 from licraft.cli.common.connection.connection_settings import PoolOptions as PoolOptions
@@ -106,16 +107,17 @@ def with_connection_options[**P, R](
             raise click.UsageError("--connection and --dir cannot be used together")
         # The variables may be left over from another pool, so these options override all of them.
         source = connection or pool_directory
-        if source and str(ca) == str(Path(os.environ.get("LICRAFT_CA", ""))):
+        is_named = bool(source) or _is_directory_given(click.get_current_context())
+        if is_named and str(ca) == str(Path(os.environ.get("LICRAFT_CA", ""))):
             ca = None
         if ca:
             from licraft.cli.common.parameters.input_files import reject_wrong_file
             from licraft.util.file_kinds import FileKind
 
             reject_wrong_file(ca, FileKind.CERTIFICATE)
-        if not token and (token_file or not source):
+        if not token and (token_file or not is_named):
             token = resolve_token(token_file)
-        urls = resolve_server_urls(servers) if servers or not source else ()
+        urls = resolve_server_urls(servers) if servers or not is_named else ()
         pool_options = PoolOptions(urls, as_json, ca, token or None)
         pool_options.source = source
         pool_options.features = _list_named_features(options)
@@ -126,6 +128,15 @@ def with_connection_options[**P, R](
     for option in reversed(_POOL_OPTIONS):
         wrapped = option(wrapped)
     return wrapped
+
+
+def _is_directory_given(context: click.Context) -> bool:
+    """Return whether --dir is on the command line, whichever way the command defines it."""
+    return any(
+        context.get_parameter_source(each.name or "") is ParameterSource.COMMANDLINE
+        for each in context.command.params
+        if "--dir" in each.opts
+    )
 
 
 def _list_named_features(options: dict[str, Any]) -> tuple[str, ...]:

@@ -8,7 +8,7 @@ import pytest
 from licraft.cli import lmutil
 from licraft.cli.common import unattended_connections
 from licraft.cli.common.parameters.options import PoolOptions
-from licraft.cli.flexnet.server_option import LicensePathError, resolve_flexnet_servers
+from licraft.cli.flexnet.server_option import FlexnetError, resolve_flexnet_servers
 from licraft.errors import NotAuthorized
 
 
@@ -33,7 +33,7 @@ def test_machine_wide_token_is_the_fallback(monkeypatch, tmp_path):
     given, none = (PoolOptions(("http://a:1",), False, None, token) for token in ("own", None))
     assert unattended_connections.with_machine_token(none).token is None
     file.write_text("of-the-machine\n")
-    assert unattended_connections.with_machine_token(none).token == "of-the-machine"
+    assert unattended_connections.with_machine_token(none).given_token == "of-the-machine"
     assert unattended_connections.with_machine_token(given).token == "own"
 
 
@@ -76,7 +76,7 @@ def test_a_license_file_names_servers(tmp_path):
     file.write_text("SERVER alpha ANY 7700\nserver beta 0050569a\nVENDOR acme\nUSE_SERVER\n")
     assert servers(str(file)) == ["alpha:7700", "beta:7700"]
     file.write_text("SERVER\n")
-    with pytest.raises(LicensePathError):
+    with pytest.raises(FlexnetError):
         servers(str(file))
 
 
