@@ -99,8 +99,8 @@ class PoolIdentityState(MembershipState, Protocol):
         """
         ...
 
-    def explain_old_release(self, server: str, state_version: int) -> str:
-        """Return why a server that reads up to `state_version` must not join, or "" if it may."""
+    def explain_old_release(self, server: str, knows: int) -> str:
+        """Return why a server that reads up to version `knows` must not join, or "" if it may."""
         ...
 
 

@@ -11,6 +11,7 @@ import pytest
 from support.real.processes import POOL, ServerPool, wait_for
 from support.runner.builds import build_shared
 
+from licraft.core.state_version import LATEST_STATE_VERSION
 from released import holdings
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -35,8 +36,8 @@ RELEASES = {
 2594e621 and 12f7ba51 are not listed, because they have the same source as 243a8e92 and f6c723a7.
 """
 
-SOAK_ONLY = ("de368df9", "f6c723a7")
-"""The releases that have the same formats as a later release."""
+PREVIOUS = "db725024"
+"""The only release from which a pool can be upgraded one server at a time."""
 
 DROPPED_DEPENDENCIES = dict.fromkeys(("8784bca", "1d774c8"), ("uvicorn==0.54.*", "sniffio==1.3.*"))
 """What a release needs in addition to today's development environment."""
@@ -53,15 +54,13 @@ def install_release(commit, directory):
         subprocess.run([sys.executable, "-m", "pip", *install], check=True)
 
 
-@pytest.fixture(
-    params=[
-        pytest.param(commit, marks=[pytest.mark.soak] if commit in SOAK_ONLY else [])
-        for commit in RELEASES
-    ]
-)
+@pytest.fixture
 def python(request, tmp_path_factory):
-    """The command of a Python that has a release as its licraft."""
-    base, commit = tmp_path_factory.getbasetemp(), request.param
+    """The command of a Python that has a release as its licraft, by default the previous one."""
+    return find_python(tmp_path_factory.getbasetemp(), getattr(request, "param", PREVIOUS))
+
+
+def find_python(base, commit):
     installed = build_shared(base, commit, partial(install_release, commit))
     python = ["env", f"PYTHONPATH={installed}", sys.executable, "-P"]
     assert run(python, "-c", "import licraft; print(licraft.__file__)").startswith(str(installed))
@@ -110,9 +109,22 @@ def start_with_one_released(pool, python, old):
     pool.start(second)
 
 
+def run_with(python):
+    """Return the `run` argument of `ServerPool.start` for a release."""
+    return lambda config: [*python, "-m", "licraft", "run", "--config", str(config)]
+
+
+def restart_all(pool):
+    """Kill all servers, and start them on today's licraft."""
+    pool.kill(*pool.names)
+    pool.start()
+    pool.wait_ready(within_s=PATIENCE_S)
+    wait_for(lambda: state_version(pool) == LATEST_STATE_VERSION, PATIENCE_S, "the new version")
+
+
 def run_released_pool(python, directory, servers):
     with closing(ServerPool(directory, servers, lease_s=3.0, ttl_s=120.0)) as pool:
-        pool.start(run=lambda config: [*python, "-m", "licraft", "run", "--config", str(config)])
+        pool.start(run=run_with(python))
         yield pool
         print(pool.logs())
 

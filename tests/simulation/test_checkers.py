@@ -133,7 +133,7 @@ def test_command_unknown_to_an_older_server_is_detected():
     note = Note("news")
     checker = Releases({"alpha": NEXT})
     assert checker.check(entry(state(), 5, note)) == ""
-    assert "beta knows version 1" in checker.check(entry(state(), 5, note, server="beta"))
+    assert "beta knows version 8" in checker.check(entry(state(), 5, note, server="beta"))
     assert checker.check(entry(state(), 5, server="beta")) == ""
 
 

@@ -8,8 +8,8 @@ from functools import partial
 
 import pytest
 from support.runner.mutants import Mutant, assert_killed
+from support.virtual.older_data import write_state_version
 
-from licraft.core import state_version
 from licraft.core.licenses import named_places
 from licraft.core.rules import bookings, holder_claims, job_steps, quota
 from licraft.core.seats.quota import COVERS_HOLDERS_SINCE, QuotaState
@@ -171,7 +171,7 @@ def test_no_grant_exceeds_what_is_sold_and_nothing_stays_taken(holding):
 @pytest.mark.parametrize(("mutant", "name"), RULES, ids=[mutant.name for mutant, _ in RULES])
 def test_a_cell_fails_without_each_rule(mutant, name, monkeypatch):
     # Later state versions also limit combinations, which hides some of these mutants.
-    monkeypatch.setattr(state_version, "LATEST_STATE_VERSION", COVERS_HOLDERS_SINCE)
+    write_state_version(monkeypatch, COVERS_HOLDERS_SINCE)
     assert_killed(mutant, partial(play, list_cells()[name]))
 
 

@@ -77,7 +77,7 @@ def mark_server_up(state: PoolState, command: ServerUp, events: list[Event]) -> 
         other.raw_wall_s = command.real_s if other is server else 0
     state.membership += 1
     seat_borrowing.close_server_borrows(state, server.name, events)
-    upgrades.advance_version(state, upgrades.find_common_version(state), events)
+    upgrades.advance_version(state, upgrades.find_version_after_start(state, command.knows), events)
     if state.version >= flap_damping.SINCE:
         server.penalty = flap_damping.penalty_after_start(server.penalty)
     seat_borrowing.follow_server_absences(state, events)

@@ -11,11 +11,23 @@ from licraft.core.rules import licenses
 
 SINCE = 6
 """From this version on, a pool is formed at its servers' version, and advances on removals."""
+FORCES_ADVANCE_SINCE = 9
+"""A server that supports this version does not wait for members to report `_FORCED_VERSION`."""
+_FORCED_VERSION = 8
 
 
 def find_common_version(state: PoolState) -> int:
     """Return the newest state version that every member has reported it can read."""
     return min((server.max_state_version for server in state.servers.values()), default=1)
+
+
+def find_version_after_start(state: PoolState, knows: int) -> int:
+    """Return the version to advance to when a server that supports up to `knows` has come up.
+
+    A dead member would otherwise hold the pool at a version whose rules that server cannot follow.
+    """
+    common = find_common_version(state)
+    return max(common, _FORCED_VERSION) if knows >= FORCES_ADVANCE_SINCE else common
 
 
 def advance_version(state: PoolState, version: int, events: list[Event]) -> None:

@@ -15,6 +15,7 @@ from collections import deque
 from collections.abc import Callable, Coroutine, MutableSequence
 from dataclasses import dataclass
 
+from licraft.core import state_version
 from licraft.core.codec import encode_command, encode_entry, join_encoded_commands
 from licraft.core.command_outcomes import CommandOutcome
 from licraft.core.counting.proposed_claim import weigh_claim
@@ -23,11 +24,12 @@ from licraft.core.log.commands import (
     Command,
     FormPool,
     LogEntry,
-    SetPool,
+    ServerUp,
     unwrap_audited,
 )
 from licraft.core.log.events import AppliedEntry
 from licraft.core.pool.state import PoolState
+from licraft.core.rules.upgrades import FORCES_ADVANCE_SINCE
 from licraft.errors import NotExecuted, OutcomeUnknown, Overloaded, ProposalError, TooLarge
 from licraft.replication.engine import MAX_COMMAND_BYTES, Engine
 
@@ -310,6 +312,9 @@ class Proposer:
         self._idempotent_proposed_s.append(proposed_s := asyncio.get_running_loop().time())
         first = entry.commands[0]
         version = first.version if isinstance(first, FormPool) else self._version()
+        if isinstance(first, ServerUp) and version < state_version.OLDEST_SERVED_VERSION:
+            # A server of 1.2 would apply this entry without advancing. It must stop, not diverge.
+            version = FORCES_ADVANCE_SINCE
         try:
             await self._engine.propose(encode_entry(entry, version), timeout_s)
         except ProposalError:
@@ -362,10 +367,7 @@ def _minimum_state_version(command: Command) -> int:
 
     For a command wrapped in `Audited`, the inner command is considered.
     """
-    inner = unwrap_audited(command)
-    if isinstance(inner, SetPool) and (inner.grace_s, inner.backup_interval_s) != (None, None):
-        return 6  # An older encoding would silently drop the field.
-    return max(command.SINCE, inner.SINCE)
+    return max(command.SINCE, unwrap_audited(command).SINCE)
 
 
 def _consume_exception(pending_outcome: asyncio.Future[CommandOutcome]) -> None:

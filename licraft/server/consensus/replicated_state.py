@@ -11,6 +11,7 @@ from typing import Any
 
 import msgspec
 
+from licraft.core import state_version
 from licraft.core.apply import apply, voters_after
 from licraft.core.codec import CodecError, VersionTooNew, decode_entry, decode_state, encode_state
 from licraft.core.log.commands import Command, LogEntry, MembershipCommand, unwrap_audited
@@ -18,7 +19,6 @@ from licraft.core.log.events import AllocationsChanged, AppliedEntry, Event
 from licraft.core.pool.invariants import check_invariants
 from licraft.core.pool.state import PoolState, ServerState, ServerStatus
 from licraft.core.pool.state_copy import copy_state
-from licraft.core.rules import upgrades
 from licraft.errors import InvariantBroken, NotExecuted
 from licraft.replication.engine import MemberList
 from licraft.replication.member_id import MemberId
@@ -160,17 +160,19 @@ class ReplicatedState:
             )
         return ""
 
-    def explain_old_release(self, server: str, state_version: int) -> str:
-        """Return why a server that reads up to `state_version` must not join, or "" if it may.
+    def explain_old_release(self, server: str, knows: int) -> str:
+        """Return why a server that reads up to version `knows` must not join, or "" if it may.
 
-        Such a server would exit on the first entry that it receives, and again after each restart.
-        One that has run in the pool has such entries on its disk, and reports that itself.
+        One that cannot read the pool's version would exit on the first entry that it receives. If
+        it has run in the pool, it has such entries on its disk, and reports that itself.
         """
-        state = self.state
-        known = state.servers.get(server)
-        # Servers that read only earlier versions do not report which.
-        is_too_old = state.version >= upgrades.SINCE and state_version < state.version
-        if not is_too_old or (known is not None and known.starts):
+        if knows < state_version.OLDEST_SERVED_VERSION:
+            return (
+                f"{server!r} runs a release of licraft before 1.2, which cannot share a pool with"
+                " 2.0 or later: install the new release on all servers, and restart them"
+            )
+        known = self.state.servers.get(server)
+        if knows >= self.state.version or (known is not None and known.starts):
             return ""
         return (
             f"{server!r} runs an older release of licraft, which cannot read this pool's data:"

@@ -16,6 +16,7 @@ from licraft.core.log.commands import FormPool, Member, RenewLease, ServerUp
 from licraft.core.log.events import ServerCameUp
 from licraft.core.pool.state import LeaseEnd, PoolState, ServerState, ServerStatus
 from licraft.core.prices import ProductUse
+from licraft.core.rules.upgrades import FORCES_ADVANCE_SINCE
 from licraft.core.seats.wait_queue import WaitCounts
 from licraft.errors import DataError, InvariantBroken
 from licraft.replication.engine import EngineStatus
@@ -23,6 +24,7 @@ from licraft.server.config import ServerConfig
 from licraft.server.consensus.health_monitor import HealthMonitor
 from licraft.server.consensus.pool_key import PoolKey
 from licraft.server.consensus.pool_time import PoolTimeEstimator
+from licraft.server.consensus.proposer import COMMIT_TIMEOUT_S
 from licraft.server.context import ServerContext
 
 log = logging.getLogger(__name__)
@@ -33,6 +35,7 @@ _RETRY_S = 0.2
 _UP_RETRY_S = 0.5
 _NEVER = float("-inf")
 _MAX_PENDING_RENEWALS = 64
+_ADVANCE_TASK = "advance an old pool"
 
 
 class LeaseExpiry:
@@ -85,11 +88,13 @@ class ServerLease:
         self._replicated = context.replicated
         self._engine = context.engine
         self._proposer = context.proposer
+        self._tasks = context.tasks
         self._now = context.clock.now
         self._pool_time = pool_time
         self.health_monitor = HealthMonitor(context)
         self._lease = LeaseExpiry()
         self._founding_versions: set[int] = set()
+        self._peers_to_upgrade: list[str] = []
         self._up_due_s = _NEVER
         self._up_proposed_s = float("inf")
         # Distinguishes this process's `ServerUp` from that of an earlier process.
@@ -384,7 +389,6 @@ class ServerLease:
                 version = min({state_version.LATEST_STATE_VERSION, *self._founding_versions})
                 self._proposer.try_commit_once(_build_form_pool_command(self._config, version))
             return
-        config = self._config
         me = self.member
         if me is None or not me.is_voter:
             return  # This server is still joining, or was removed.
@@ -397,7 +401,38 @@ class ServerLease:
         if not self.health_monitor.may_propose_server_up():
             return
         self._up_due_s = now + _UP_RETRY_S
-        self._up_proposed_s = min(self._up_proposed_s, now)
+        if self.state.version >= state_version.OLDEST_SERVED_VERSION:
+            self._send_server_up(me)
+        elif not self._tasks.is_running(_ADVANCE_TASK):
+            self._tasks.start(self._advance_old_pool(), _ADVANCE_TASK)
+
+    async def _advance_old_pool(self) -> None:
+        """Enter service in a pool from before 1.2, which raises its state version.
+
+        That entry stops every server of 1.2, so it waits until none is connected. The probe rules
+        out that the pool only looks old because this server is still replaying its log.
+        """
+        if not await self._proposer.probe(COMMIT_TIMEOUT_S):
+            return
+        me = self.member
+        if me is None or self.stopping or self.state.version >= state_version.OLDEST_SERVED_VERSION:
+            return
+        versions = self._engine.status().state_versions
+        older = sorted(name for name in versions if versions[name] < FORCES_ADVANCE_SINCE)
+        if not older:
+            self._send_server_up(me)
+        elif older != self._peers_to_upgrade:
+            log.warning(
+                "%s cannot serve yet, because the pool's upgrade to 1.2 is incomplete (see `licraft"
+                " status`): complete it, or upgrade %s too",
+                self._config.server,
+                ", ".join(older),
+            )
+        self._peers_to_upgrade = older
+
+    def _send_server_up(self, me: ServerState) -> None:
+        config = self._config
+        self._up_proposed_s = min(self._up_proposed_s, self._now())
         incarnation = me.next_incarnation
         knows = state_version.LATEST_STATE_VERSION
         real_s = self._pool_time.wall_s

@@ -9,6 +9,7 @@ from math import inf
 
 import pytest
 from support.runner.mutants import Mutant, assert_killed, assert_killed_by_a_seed
+from support.virtual.older_data import write_state_version
 
 from consistency import vocabulary as v
 from consistency import wire
@@ -16,7 +17,6 @@ from consistency.generator import Configuration
 from consistency.run import Run
 from consistency.seeds import FIRST_HISTORY_SEED, generate
 from consistency.vocabulary import RESELLER, VENDOR, Code
-from licraft.core import state_version
 from licraft.core.counting import named_versions
 from licraft.core.licenses import named_places
 from licraft.core.licenses.editions import Editions
@@ -237,7 +237,7 @@ CASES = {
 @pytest.mark.parametrize("rule", CASES)
 def test_a_trace_fails_without_each_rule(rule, monkeypatch):
     if rule == "a place keeps its key":  # In later state versions, the rule of combinations does.
-        monkeypatch.setattr(state_version, "LATEST_STATE_VERSION", COVERS_HOLDERS_SINCE)
+        write_state_version(monkeypatch, COVERS_HOLDERS_SINCE)
     (owner, name, replacement), *operations = CASES[rule]
     mutant = Mutant(rule, {(owner, name): replacement}, killed_by="despite|no reason|wrong price")
     assert_killed(mutant, lambda: HistoryRun(Configuration(0, 1, tuple(operations))).play())

@@ -1,6 +1,5 @@
-"""Real servers and programs of each release are upgraded to today's licraft, with seats held."""
+"""Real pools are upgraded with seats held: from 1.2 one server at a time, and else all at once."""
 
-import signal
 import subprocess
 
 import pytest
@@ -8,7 +7,18 @@ from support.real.processes import wait_for
 
 from licraft import __version__
 from licraft.client import Client
-from released.upgrade_fixtures import HELD, PATIENCE_S, RELEASES, SEATS
+from licraft.core.state_version import LATEST_STATE_VERSION, OLDEST_SERVED_VERSION
+from released.upgrade_fixtures import (
+    HELD,
+    PATIENCE_S,
+    PREVIOUS,
+    RELEASES,
+    SEATS,
+    find_python,
+    restart_all,
+    run_with,
+    state_version,
+)
 from released.upgrade_fixtures import pool as pool
 from released.upgrade_fixtures import python as python
 
@@ -41,20 +51,36 @@ def has_just_the_other_seats(pool, name):
     assert pool.checkin(name, token)["released"]
 
 
-def test_no_seat_is_lost_and_none_is_granted_twice(python, pool, request):
-    versions = dict.fromkeys(pool.names, RELEASES[request.node.callspec.params["python"]])
+def start_released(pool, python):
+    pool.start(run=run_with(python))
+    pool.wait_ready(within_s=PATIENCE_S)
+    pool.wait_everywhere(lambda name: pool.get(name, "/v1/features/cad").status == 200, 20, "cad")
+
+
+def hold_seats(pool, *names):
+    """Return the tokens of `HELD` seats, by server."""
+    return {name: pool.grant(name, "cad", HELD // len(names), wait=30)["token"] for name in names}
+
+
+def check_renewed(pool, tokens):
+    for name, token in tokens.items():
+        wait_for(lambda at=name, t=token: pool.status_of(at, t) == "renewed", PATIENCE_S, name)
+
+
+def wait_for_log(pool, name, text):
+    wait_for(lambda: text in (pool.directory / f"{name}.log").read_text(), PATIENCE_S, text)
+
+
+def test_no_seat_is_lost_and_none_is_granted_twice(python, pool):
+    versions = dict.fromkeys(pool.names, RELEASES[PREVIOUS])
 
     def shows_the_versions():
         asked = next(name for name in pool.names if versions[name] == __version__)
         servers = pool.get(asked, "/v1/pool")["servers"]
         return {server["name"]: server.get("version") for server in servers} == versions
 
-    def released(config):
-        return [*python, "-m", "licraft", "run", "--config", str(config)]
-
-    pool.start(run=released)
-    pool.wait_ready(within_s=PATIENCE_S)
-    pool.wait_everywhere(lambda name: pool.get(name, "/v1/features/cad").status == 200, 20, "cad")
+    released = run_with(python)
+    start_released(pool, python)
     urls = [*pool.urls.values()]
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
     with (
@@ -95,53 +121,60 @@ def test_no_seat_is_lost_and_none_is_granted_twice(python, pool, request):
 
 
 @pytest.mark.soak
-@pytest.mark.parametrize("python", ["94bd2dce"], indirect=True)
-def test_an_alert_is_sent_once_whichever_release_leads(python, pool):
-    def released(config):
-        return [*python, "-m", "licraft", "run", "--config", str(config)]
-
-    told, program = pool.directory / "told", pool.directory / "tell"
-    told.touch()
-    program.write_text(f'#!/bin/sh\nsed "s/^/$LICRAFT_NOTICE_STATE /" >> {told}\n')
-    program.chmod(0o755)
+@pytest.mark.parametrize("python", RELEASES, indirect=True)
+def test_a_killed_pool_of_each_release_opens_whole(python, pool):
+    start_released(pool, python)
+    tokens = hold_seats(pool, *pool.names)
+    restart_all(pool)
+    check_renewed(pool, tokens)
     for name in pool.names:
-        with (pool.directory / f"{name}.yaml").open("a") as config:
-            config.write("\nnotify: {after: 6s, command: tell}\n")
+        has_just_the_other_seats(pool, name)
+    assert "Traceback" not in pool.logs()
 
-    def sent(name):
-        lines = told.read_text().splitlines()
-        return [line.split()[0] for line in lines if f"{name}.key" in line and "Fix: " not in line]
 
-    def restart_alpha(run):
-        pool.stop("alpha")
-        pool.start("alpha", run=run)
-        pool.wait_ready(within_s=PATIENCE_S)
-        wait_for(lambda: pool.get("alpha", "/v1/pool")["leader"] == "alpha", PATIENCE_S, "handback")
+@pytest.mark.parametrize("python", ["243a8e92"], indirect=True)
+def test_a_pool_serves_without_its_old_member_and_rejects_it(python, pool):
+    start_released(pool, python)
+    tokens = hold_seats(pool, "alpha", "beta")
+    pool.kill(*pool.names)
+    pool.start("alpha", "beta")
+    check_renewed(pool, tokens)
+    assert state_version(pool) == OLDEST_SERVED_VERSION
+    revoked = pool.grant("alpha", "cad", wait=30)
+    assert pool.ask("alpha", "DELETE", f"/v1/authorizations/{revoked['id']}").status == 204
+    pool.checkin("alpha", revoked["token"])
 
-    def set_mode(name, mode, expected):
-        """Raise or resolve an alert. The leader has then had time to send any false one."""
-        (pool.directory / f"{name}.key").chmod(mode)
-        pool.processes[name].process.send_signal(signal.SIGHUP)
-        wait_for(lambda: sent(name) == expected, PATIENCE_S, f"{expected} for {name}")
-
-        def is_recorded():
-            notices = pool.get("alpha", "/v1/notices")["notices"]
-            return all(notice["told"] for notice in notices if f"{name}.key" in notice["text"])
-
-        wait_for(is_recorded, PATIENCE_S, "the leader has recorded it")
-
-    pool.start("alpha", "beta", run=released)
+    pool.start("gamma", run=run_with(python))
+    wait_for_log(pool, "gamma", "'gamma' runs a release of licraft before 1.2")
+    check_renewed(pool, tokens)
+    pool.kill("gamma")
     pool.start("gamma")
     pool.wait_ready(within_s=PATIENCE_S)
-    set_mode("beta", 0o644, ["begun"])
-    restart_alpha(None)
-    set_mode("gamma", 0o644, ["begun"])
-    restart_alpha(released)
-    set_mode("beta", 0o600, ["begun", "over"])
-    pool.stop("beta")
+    assert state_version(pool) == LATEST_STATE_VERSION
+    has_just_the_other_seats(pool, "gamma")
+
+
+@pytest.mark.parametrize("python", ["243a8e92"], indirect=True)
+def test_servers_of_1_2_that_a_dead_member_holds_back_never_diverge(python, pool, tmp_path_factory):
+    previous = run_with(find_python(tmp_path_factory.getbasetemp(), PREVIOUS))
+    start_released(pool, python)
+    tokens = hold_seats(pool, "alpha", "beta")
+    pool.kill(*pool.names)
+    pool.start("alpha", "beta", run=previous)
+    check_renewed(pool, tokens)
+
+    pool.kill("beta")
     pool.start("beta")
+    wait_for_log(pool, "beta", "complete it, or upgrade alpha too")
+    check_renewed(pool, {"alpha": tokens["alpha"]})
+    assert (state_version(pool), pool.checkout("beta").status) == (6, 503)
+
+    pool.kill("alpha")
+    pool.start("gamma")
+    pool.wait_ready("beta", "gamma", within_s=PATIENCE_S)
+    pool.start("alpha", run=previous)
+    wait_for(lambda: not pool.running("alpha"), PATIENCE_S, "1.2 stops at the advance")
+    wait_for_log(pool, "alpha", "upgrade this server")
+    pool.start("alpha")
     pool.wait_ready(within_s=PATIENCE_S)
-    restart_alpha(None)
-    set_mode("beta", 0o644, ["begun", "over", "begun"])
-    assert sent("gamma") == ["begun"]
-    set_mode("gamma", 0o600, ["begun", "over"])
+    assert state_version(pool) == LATEST_STATE_VERSION

@@ -7,10 +7,15 @@ from support.real.bound_licenses import install
 from support.real.processes import wait_for
 from support.real.site_processes import add_site, join
 
-from licraft.core.state_version import LATEST_STATE_VERSION
 from licraft.vendor import make_code
 from released import holdings
-from released.upgrade_fixtures import PATIENCE_S, post, renew_all, run_released_pool, state_version
+from released.upgrade_fixtures import (
+    PATIENCE_S,
+    post,
+    renew_all,
+    restart_all,
+    run_released_pool,
+)
 from released.upgrade_fixtures import python as python
 from released.upgrade_fixtures import site as site
 
@@ -46,16 +51,6 @@ def hold(pool, user, **needs):
     return {"name": user, "token": token, "code": None}
 
 
-def upgrade(pool, name):
-    pool.stop(name)
-    pool.start(name)
-    pool.wait_ready(within_s=PATIENCE_S)
-
-
-def await_new_version(pool):
-    wait_for(lambda: state_version(pool) == LATEST_STATE_VERSION, PATIENCE_S, "the new version")
-
-
 def list_editions(pool):
     return pool.get("alpha", "/v1/features")["features"][0]["by_options"]
 
@@ -65,6 +60,7 @@ def assert_denied(pool, **needs):
     assert response.code == "no_seats", response
 
 
+@pytest.mark.soak
 def test_three_servers_keep_all_seats_and_then_count_the_combination(three):
     sell = make_seller(three)
     kept = sell(1, "1", edition="pro"), sell(2, "2", edition="basic")
@@ -74,10 +70,8 @@ def test_three_servers_keep_all_seats_and_then_count_the_combination(three):
     laptop |= {"options": ["edition=basic"]}
     offline = wait_for(lambda: post(three, "alpha", "/v1/offline", laptop).get("id"), 30, "a seat")
     install(three, *kept, sell(1, "2", edition="pro", cloud="yes"), sequence=2, at="alpha")
-    for name in three.names:
-        upgrade(three, name)
-        renew_all(three, "alpha", [ann])
-    await_new_version(three)
+    restart_all(three)
+    renew_all(three, "alpha", [ann])
     assert_denied(three, **PRO)
     assert offline in str(three.get("beta", "/v1/offline").body)
     hold(three, "dee", **BASIC)
@@ -101,8 +95,7 @@ def test_a_sites_withdrawn_edition_stays_counted_through_both_upgrades(parent, s
         install(parent, basic(3), sequence=2 * number, at="alpha")
         wait_for(lambda: not list_editions(site), PATIENCE_S, "the site has the new license")
         site.checkin("alpha", hold(site, "bob", **BASIC)["token"])
-        upgrade(upgraded, "alpha")
-        await_new_version(upgraded)
+        restart_all(upgraded)
         install(parent, pro, basic(3), sequence=2 * number + 1, at="alpha")
         # Until both are upgraded, the site's displaced holder may block a second seat, as in 1.1.
         count = 1 if number == 1 else 3

@@ -1,4 +1,4 @@
-"""Pools of 0.4 and 0.5 and their sites are upgraded while they hold every kind of seat."""
+"""Pools since 0.4 and their sites are upgraded while they hold every kind of seat."""
 
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
@@ -8,9 +8,17 @@ from support.real import site_processes
 from support.real.processes import wait_for
 
 from licraft.client import Client
-from licraft.core.state_version import LATEST_STATE_VERSION
+from licraft.core.state_version import LATEST_STATE_VERSION, OLDEST_SERVED_VERSION
 from released import holdings, license_models
-from released.upgrade_fixtures import PATIENCE_S, post, renew_all, run_released_pool, state_version
+from released.upgrade_fixtures import (
+    PATIENCE_S,
+    PREVIOUS,
+    post,
+    renew_all,
+    restart_all,
+    run_released_pool,
+    state_version,
+)
 from released.upgrade_fixtures import python as python
 from released.upgrade_fixtures import site as site
 
@@ -47,8 +55,7 @@ def check_only_what_was_sold_is_free(pool):
 
 
 @pytest.mark.parametrize("python", ["5a956fb1"], indirect=True)
-@pytest.mark.parametrize("fails_over", [False, True], ids=["seats stay", "seats fail over"])
-def test_no_seat_is_lost_and_no_server_stops(pool, site, fails_over):
+def test_a_killed_pool_keeps_even_the_seats_that_were_granted_in_excess(pool, site):
     pool.wait_ready()
     site.wait_ready()
     held, at_site = holdings.Holdings(pool), holdings.Holdings(site, pool)
@@ -61,28 +68,19 @@ def test_no_seat_is_lost_and_no_server_stops(pool, site, fails_over):
     with ThreadPoolExecutor() as threads, Client([*pool.urls.values()], pool.client) as client:
         waiting = threads.submit(client.checkout, "single", wait=600)
         wait_for(lambda: client.queue("single").waiting, PATIENCE_S, "a request waits")
-        for upgraded, other in (("gamma", "alpha"), ("beta", "gamma"), ("alpha", "beta")):
-            assert state_version(pool) == 4
-            pool.stop(upgraded)
-            if fails_over:
-                renew_all(pool, other, held.seats)
-            pool.start(upgraded)
-            pool.wait_ready()
-            for name in pool.names:
-                renew_all(pool, name, held.seats)
-                holdings.check_new_requests(partial(post, pool, name))
-                check_retry_counts_once(pool, name)
-            renew_all(site, "alpha", at_site.seats)
-            wait_for(lambda: list_held(pool, "alpha") == before, PATIENCE_S, f"still {before}")
-            assert site_processes.leased(pool) >= 3, "offline, booked, and at the site"
-            assert not waiting.done()
-        assert state_version(pool) == LATEST_STATE_VERSION
+        restart_all(pool)
+        for name in pool.names:
+            renew_all(pool, name, held.seats)
+            holdings.check_new_requests(partial(post, pool, name))
+            check_retry_counts_once(pool, name)
+        renew_all(site, "alpha", at_site.seats)
+        wait_for(lambda: list_held(pool, "alpha") == before, PATIENCE_S, f"still {before}")
+        assert site_processes.leased(pool) >= 3, "offline, booked, and at the site"
+        assert not waiting.done()
 
         for _ in range(2):  # These need a larger lease from the upgraded parent.
             at_site.check_out("gus", "cad", proved=True)
-        site.stop("alpha")
-        site.start()
-        site.wait_ready()
+        restart_all(site)
         renew_all(site, "alpha", at_site.seats)
         assert site.get("alpha", "/v1/parent")["state"] == "connected"
 
@@ -135,7 +133,14 @@ def check_pro_is_sold_out(*pools):
 
 
 @pytest.mark.parametrize(
-    ("python", "version"), [("aa71ad0c", 5), ("243a8e92", 6)], indirect=["python"]
+    ("python", "version"),
+    [
+        pytest.param("aa71ad0c", 5, marks=pytest.mark.soak),
+        pytest.param("243a8e92", 6, marks=pytest.mark.soak),
+        pytest.param("f6c723a7", 7, marks=pytest.mark.soak),
+        (PREVIOUS, 8),
+    ],
+    indirect=["python"],
 )
 def test_seats_survive_the_upgrade_and_count_after_a_renewal(pool, site, version):
     pool.wait_ready()
@@ -162,14 +167,19 @@ def test_seats_survive_the_upgrade_and_count_after_a_renewal(pool, site, version
         wait_for(lambda: list_both() == before, PATIENCE_S, f"still {before}")
 
     before = list_both()
-    for each, name in ((pool, "gamma"), (site, "alpha"), (pool, "beta"), (pool, "alpha")):
-        assert state_version(each) == version
-        each.stop(name)
-        if name == "beta":  # Its seats fail over to an upgraded server. The others' stay.
-            renew_all(pool, "gamma", held.seats)
-        each.start(name)
-        each.wait_ready()
-        check_seats(name)
+    assert state_version(pool) == state_version(site) == version
+    if version < OLDEST_SERVED_VERSION:
+        for each in site, pool:
+            restart_all(each)
+            check_seats("gamma")
+    else:
+        for each, name in ((pool, "gamma"), (site, "alpha"), (pool, "beta"), (pool, "alpha")):
+            each.stop(name)
+            if name == "beta":  # Its seats fail over to an upgraded server. The others' stay.
+                renew_all(pool, "gamma", held.seats)
+            each.start(name)
+            each.wait_ready()
+            check_seats(name)
     assert state_version(pool) == state_version(site) == LATEST_STATE_VERSION
 
     renewal = held.renew_first_code(weld_terms("pro", "60d"))

@@ -125,11 +125,7 @@ async def take_as(pool: InProcessPool, id: str, user: str, host: str):
     return (await pool.checkout("alpha", request))[1]
 
 
-@pytest.mark.parametrize("version", [4, 5])
-async def test_clients_of_one_user_share_a_seat_under_any_spelling_of_the_names(
-    monkeypatch, version
-):
-    monkeypatch.setattr("licraft.core.state_version.LATEST_STATE_VERSION", version)
+async def test_clients_of_one_user_share_a_seat_under_any_spelling_of_the_names():
     async with InProcessPool(1) as pool:
         await pool.install({"cad": 2}, options=SHARED)
         names = [("ACME\\ann", "ws12.acme.com"), ("ann", "WS12"), ("ANN@acme.com", "ws12.acme.com")]
@@ -139,10 +135,7 @@ async def test_clients_of_one_user_share_a_seat_under_any_spelling_of_the_names(
         assert [seat.id for seat in (*others, again)] == [first.id] * 3
         assert elsewhere.id != first.id
         for seat, own in zip((*others, again), (*names[1:], ("ann", "ws12.acme")), strict=True):
-            # Servers of earlier releases compare these names letter by letter.
-            assert pool.server("alpha").grants.token_issuer.verify(seat.token).client[1:3] == (
-                names[0] if version < 5 else own
-            )
+            assert pool.server("alpha").grants.token_issuer.verify(seat.token).client[1:3] == own
             assert await beat(pool, [seat], []) == [("renewed", None)]
 
 

@@ -1,8 +1,8 @@
 """The pool's default grace for `licraft exec`: an hour in new pools, 10 s in upgraded ones."""
 
 import pytest
+from support.virtual.older_data import restart_upgraded, write_state_version
 
-from licraft.core import state_version
 from licraft.schema.checkouts import CheckoutRequest
 from licraft.schema.pool import PoolSettings
 from licraft.server.consensus.admin_identity import REQUESTER, AdminRequester
@@ -35,15 +35,10 @@ async def test_new_pool_gives_an_hour_until_the_grace_is_set():
 
 @pytest.mark.parametrize("version", [1, 5])
 async def test_upgraded_pool_keeps_ten_seconds(monkeypatch, version):
-    monkeypatch.setattr(state_version, "LATEST_STATE_VERSION", version)
+    write_state_version(monkeypatch, version)
     async with InProcessPool(3) as pool:
-        monkeypatch.undo()
-        for name in pool.names:
-            assert "upgrade" in (await set_grace(pool, 60.0)).detail
-            pool.crash(name)
-            pool.start(name)
-            await pool.advance(10.0)
-            assert shown_grace(pool) == 10
+        await restart_upgraded(pool, monkeypatch)
+        assert shown_grace(pool) == 10
         assert (await set_grace(pool, 60.0)).grace == 60
 
 

@@ -121,8 +121,6 @@ async def test_user_can_release_only_own_seats_that_a_rule_covers(pool):
         listed = await pool.server("gamma").admin.self_release.list_own_seats("ann", "")
         allowed = {each.checkout: not each.refusal for each in listed.seats}
         assert allowed == {own.id: True, farm.id: False}
-        pool.server("alpha").state.version = 3
-        assert (await release(pool, own.id)).cause == "old_servers"
 
 
 async def test_a_later_checkout_with_the_same_id_stays(pool):

@@ -5,10 +5,10 @@ from contextlib import asynccontextmanager
 from datetime import timedelta
 
 import pytest
+from support.virtual.older_data import restart_upgraded, write_state_version
 from support.virtual.proved_seats import CUSTOMER, DAY_S, Site
 from support.virtual.scenario_helpers import count_committed, fate_of, heartbeat_and_confirm
 
-from licraft.core import state_version
 from licraft.core.log.commands import ClaimQuota, EndOfflineCheckout, RecountClaims
 from licraft.core.pool.invariants import check_invariants
 from licraft.core.seats.pool_held_seats import HoldEndReason
@@ -361,17 +361,13 @@ async def test_users_keep_their_places_as_far_as_the_codes_allow():
 @pytest.mark.parametrize("hold", [Office.ask, Office.go_offline])
 @pytest.mark.gate
 async def test_a_holder_keeps_its_kind_of_place_through_an_upgrade(hold, monkeypatch):
-    monkeypatch.setattr(state_version, "LATEST_STATE_VERSION", 4)
+    write_state_version(monkeypatch, 4)
     async with open_office() as office:
         await office.install(office.named(3, options=BASIC), office.named(1, options=PRO))
         await office.leave(await office.ask("bob"))
         assert is_granted(await hold(office, "ann", options=ASK_PRO))
-        monkeypatch.undo()
-        for name in list(office.pool.running):
-            office.pool.crash(name)
-            office.pool.start(name)
-            await office.pool.advance(5.0)
-        assert office.state.version >= 5
+        await restart_upgraded(office.pool, monkeypatch)
+        await office.pool.advance(5.0)
         assert not is_granted(await office.ask("bob", options=ASK_PRO))
         assert is_granted(await office.ask("ann", options=ASK_PRO))
 

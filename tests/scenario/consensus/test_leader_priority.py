@@ -5,7 +5,6 @@ from copy import deepcopy
 import msgspec
 import pytest
 
-from licraft.core import state_version
 from licraft.core.codec import decode_state, encode_state
 from licraft.core.log.commands import RemoveServer
 from licraft.schema.audit import parse_audit_change
@@ -137,16 +136,6 @@ async def test_wrong_names_change_nothing():
             assert (problem.status, problem.field) == (status, "servers")
             assert text in problem.detail
         assert shown(pool) == ["alpha", "beta"]
-
-
-async def test_older_servers_are_named(monkeypatch):
-    monkeypatch.setattr(state_version, "LATEST_STATE_VERSION", 5)
-    async with InProcessPool(3) as pool:
-        monkeypatch.undo()
-        problem = await set_priority(pool, "beta")
-        assert problem.status == 409
-        assert "upgrade and start alpha, beta, gamma" in problem.detail
-        assert shown(pool) == ["alpha", "beta", "gamma"]
 
 
 @pytest.mark.parametrize("is_import", [False, True])

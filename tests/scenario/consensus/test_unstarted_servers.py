@@ -7,10 +7,9 @@ from support.virtual.license_installation import add, install
 from support.virtual.sites import Company, ask, back_up, restore
 
 from licraft.core import state_version
-from licraft.core.state_version import LATEST_STATE_VERSION
+from licraft.core.state_version import LATEST_STATE_VERSION, OLDEST_SERVED_VERSION
 from licraft.schema.checkouts import Authorization
 from licraft.schema.features import BorrowingRequest, DistributionRequest
-from licraft.schema.licenses import Installed
 from licraft.schema.sites import SiteLimitsBody
 from licraft.server.health import server_alerts
 from licraft.testing import InProcessPool, SiteLink
@@ -49,8 +48,8 @@ async def remove_gamma(pool):
 
 
 @asynccontextmanager
-async def older_pool(monkeypatch, version=5, **options):
-    monkeypatch.setattr(state_version, "LATEST_STATE_VERSION", version)
+async def older_pool(monkeypatch, **options):
+    monkeypatch.setattr(state_version, "LATEST_STATE_VERSION", OLDEST_SERVED_VERSION)
     async with InProcessPool(3, ttl_s=12.0, **options) as pool:
         monkeypatch.undo()
         yield pool
@@ -96,36 +95,28 @@ async def test_a_site_and_a_restored_parent_need_only_a_quorum():
 
 
 @pytest.mark.parametrize("is_removed", [False, True])
-async def test_an_older_pool_refuses_editions_until_the_server_starts_or_goes(
-    monkeypatch, is_removed
-):
+async def test_an_upgrade_is_incomplete_until_the_server_starts_or_goes(monkeypatch, is_removed):
     async with older_pool(monkeypatch, unstarted=["gamma"]) as pool:
-        await install(pool, PRO)
         await restart(pool, "alpha")
         assert upgrade_steps(pool) == ["upgrade and start beta, and start or remove gamma"]
         await restart(pool, "beta")
         assert upgrade_steps(pool) == ["start or remove gamma"]
-        assert (await add(pool, BASIC)).detail.endswith("yet: first start or remove gamma")
-        assert isinstance(await add(pool, PRO), Installed)
+        assert pool.server("alpha").state.version == OLDEST_SERVED_VERSION
         if is_removed:
             await remove_gamma(pool)
         else:
             pool.start("gamma")
             await pool.until(pool.serving)
         assert upgrade_steps(pool) == []
-        assert isinstance(await add(pool, BASIC), Installed)
-        assert await take_all(pool, options=["edition=pro"]) == 4
+        assert pool.server("alpha").state.version == LATEST_STATE_VERSION
 
 
 async def test_removing_the_last_old_server_completes_an_upgrade(monkeypatch):
     async with older_pool(monkeypatch, raft=True) as pool:
-        await install(pool, PRO, BASIC)
         await restart(pool, "alpha", "beta")
         assert upgrade_steps(pool) == ["upgrade and start gamma"]
         await remove_gamma(pool)
         assert pool.server("alpha").state.version == LATEST_STATE_VERSION
-        assert (await ask(pool)).grace == 10
-        assert await take_all(pool, options=["edition=pro"]) == 2
 
 
 async def test_an_unfinished_upgrade_is_a_warning_only_after_a_day(monkeypatch):
@@ -136,11 +127,3 @@ async def test_an_unfinished_upgrade_is_a_warning_only_after_a_day(monkeypatch):
             alerts = admin_of(pool).views.pool_status().concerns
             assert [a.severity for a in alerts if a.code == "upgrade_incomplete"] == [severity]
             await pool.advance(35.0)
-
-
-async def test_a_pool_that_an_older_release_left_behind_advances_with_its_upgrade(monkeypatch):
-    async with older_pool(monkeypatch, unstarted=["gamma"]) as pool:
-        await remove_gamma(pool)
-        assert pool.server("alpha").state.version == 1, "older logs must replay unchanged"
-        await restart(pool, "alpha", "beta")
-        assert pool.server("alpha").state.version == LATEST_STATE_VERSION

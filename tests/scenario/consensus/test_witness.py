@@ -9,7 +9,6 @@ from support.virtual.scenario_helpers import (
     send_one_heartbeat,
 )
 
-from licraft.core import state_version
 from licraft.schema.checkouts import CheckoutRequest
 from licraft.schema.problems import Problem
 from licraft.schema.servers import ServerList, ServerRequest
@@ -159,15 +158,3 @@ async def test_added_witness_is_never_offered_to_clients():
             await pool.advance(0.001)
         assert not state.servers["delta"].may_grant
         assert "delta" not in status(pool).priority
-
-
-async def test_witness_is_a_drained_server_until_all_servers_are_upgraded(monkeypatch):
-    monkeypatch.setattr(state_version, "LATEST_STATE_VERSION", 3)
-    async with make_pool("gamma") as pool:
-        await settle(pool)
-        assert [server.state for server in status(pool).servers] == ["up", "up", "draining"]
-        assert "gamma" not in allocated(pool)
-        monkeypatch.undo()
-        for name in pool.names:
-            await restart(pool, name, witness=name == "gamma")
-        assert witnesses(pool) == ["gamma"]

@@ -14,14 +14,12 @@ from support.virtual.named_users import install, sign
 from support.virtual.reused_seats import (
     ANN,
     BOB,
-    VERSION_OF_1_1,
     assert_only_new_holder_is_renewed,
     fill,
     take,
 )
 from support.virtual.scenario_helpers import heartbeat_and_confirm, must_checkout
 
-from licraft.core import state_version
 from licraft.schema.checkouts import CheckoutRequest, ClientInfo
 from licraft.schema.features import AllocationsRequest
 from licraft.schema.policies import PolicyRequest
@@ -41,9 +39,7 @@ async def adopt_after_checkin(pool):
     return adopted, new
 
 
-@pytest.mark.parametrize("version", [VERSION_OF_1_1, state_version.LATEST_STATE_VERSION])
-async def test_a_returning_server_ends_a_checkout_adopted_after_its_checkin(monkeypatch, version):
-    monkeypatch.setattr(state_version, "LATEST_STATE_VERSION", version)
+async def test_a_returning_server_ends_a_checkout_adopted_after_its_checkin():
     async with make_failover_pool() as pool:
         adopted, new = await adopt_after_checkin(pool)
         waiting = asyncio.ensure_future(pool.checkout("beta", CheckoutRequest("cad", 2, wait=3.0)))

@@ -11,7 +11,6 @@ from support.virtual.failover_helpers import (
 from support.virtual.reused_seats import (
     ANN,
     BOB,
-    VERSION_OF_1_1,
     assert_only_new_holder_is_renewed,
     fill,
     take,
@@ -27,7 +26,6 @@ from licraft.api.http.request import Request
 from licraft.api.router import Router
 from licraft.api.routes import ROUTES
 from licraft.api.web_ui import WebUi
-from licraft.core import state_version
 from licraft.core.log.commands import FenceCheckout
 from licraft.schema.checkouts import CheckoutRequest
 from licraft.testing import COMMITTED, LOST, late
@@ -55,9 +53,7 @@ def cut_power(pool, *names):
         (pool.data_dir(name) / "former.log").unlink(missing_ok=True)
 
 
-@pytest.mark.parametrize("version", [VERSION_OF_1_1, state_version.LATEST_STATE_VERSION])
-async def test_no_peer_adopts_a_revoked_checkout(monkeypatch, version):
-    monkeypatch.setattr(state_version, "LATEST_STATE_VERSION", version)
+async def test_no_peer_adopts_a_revoked_checkout():
     async with make_failover_pool() as pool:
         old = await revoked(pool)
         new = await take(pool, BOB)
@@ -79,10 +75,8 @@ async def test_a_revocation_survives_a_power_failure_of_all_servers(restarted):
         await assert_only_new_holder_is_renewed(pool, restarted[-1], old, new)
 
 
-@pytest.mark.parametrize("version", [VERSION_OF_1_1, state_version.LATEST_STATE_VERSION])
 @pytest.mark.parametrize("fault", ["crash", "pause"])
-async def test_a_failed_peer_does_not_hold_up_a_revocation(monkeypatch, fault, version):
-    monkeypatch.setattr(state_version, "LATEST_STATE_VERSION", version)
+async def test_a_failed_peer_does_not_hold_up_a_revocation(fault):
     async with make_failover_pool() as pool:
         old = await fill(pool)
         getattr(pool, fault)("beta")

@@ -5,7 +5,6 @@ import asyncio
 import pytest
 from support.virtual.scenario_helpers import fate_of, is_recovering
 
-from licraft.core import state_version
 from licraft.core.log.commands import StartBooking
 from licraft.schema.bookings import BookingChange, BookingEnd, BookingRequest
 from licraft.schema.checkouts import CheckoutRequest, CheckoutsRequest, ClientInfo
@@ -356,16 +355,6 @@ async def test_dry_run_reports_booked_seats_and_their_end_time(pool):
         assert (view.in_use, view.booked, view.commuters) == (2, 1, 1)
 
 
-async def test_nothing_is_booked_before_all_servers_are_upgraded(pool, monkeypatch):
-    monkeypatch.setattr(state_version, "LATEST_STATE_VERSION", 1)
-    async with pool:
-        await pool.install({"cad": 2})
-        status, refused = await book(pool, pool.leader, {"cad": 2})
-        assert (status, refused.code) == (503, "no_quorum")
-        assert "first upgrade and start alpha" in refused.detail
-        assert await unbooked_checkout_status(pool, pool.leader, 2) == 201, "the seats are free"
-
-
 async def test_a_booking_that_may_still_commit_is_not_reported_as_failed(pool):
     async with pool:
         await pool.install({"cad": 9})
@@ -548,17 +537,6 @@ async def test_booking_owner_is_recognized_under_any_spelling_of_the_name(pool):
         assert pool_held_count(pool) == 0
 
 
-async def test_booking_changes_require_all_servers_to_be_upgraded(pool, monkeypatch):
-    monkeypatch.setattr(state_version, "LATEST_STATE_VERSION", 2)
-    async with pool:
-        await pool.install({"cad": 3})
-        await book(pool, pool.leader, {"cad": 1})
-        status, refused = await change_booking(pool, pool.leader, {"cad": 2})
-        assert (status, refused.code) == (503, "no_quorum")
-        assert "first upgrade and start alpha" in refused.detail
-        assert await unbooked_checkout_status(pool, pool.leader, 2) == 201, "the seats are free"
-
-
 def idle_jobs(pool):
     """Return the jobs in the alert about idle bookings, on which all servers must agree."""
     views = [pool.server(name).admin.health_checks.current_alerts() for name in pool.running]
@@ -595,14 +573,3 @@ async def test_a_booking_that_is_neither_used_nor_confirmed_for_a_day_raises_an_
         assert idle_jobs(pool) == "confirmed"
         await pass_hours(pool, 2)
         assert idle_jobs(pool) == "confirmed,used"
-
-
-async def test_a_pool_with_older_servers_calls_no_booking_idle(pool, monkeypatch):
-    """Their state does not record confirmations."""
-    monkeypatch.setattr(state_version, "LATEST_STATE_VERSION", 4)
-    async with pool:
-        await book_for_a_week(pool, "4711")
-        await pass_hours(pool, 25)
-        status, view = await change_booking(pool, pool.leader, {"cad": 1})
-        assert (status, bool(view.last_active), idle_jobs(pool)) == (200, False, "")
-        assert pool.server(pool.leader).state.bookings["4711"].active_s == 0

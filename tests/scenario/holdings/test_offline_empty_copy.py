@@ -1,6 +1,7 @@
 """Clients delete an offline seat on `removed`, so only a server that is certain may say that."""
 
 import pytest
+from support.virtual.older_data import restart_upgraded, write_state_version
 
 from licraft.core import state_version
 from licraft.offline.ticket import parse_ticket
@@ -20,16 +21,12 @@ async def take_offline(pool, id):
 async def test_a_pool_that_was_formed_again_does_not_end_the_seats_of_the_original(
     monkeypatch, version
 ):
-    monkeypatch.setattr(state_version, "LATEST_STATE_VERSION", version)
+    write_state_version(monkeypatch, version)
     async with InProcessPool(secret=SECRET) as original:
         await original.install({"cad": 3})
         key = await take_offline(original, "lap7")
         renewal = OfflineRenewal(key, MACHINE)
-        monkeypatch.undo()
-        for name in list(original.running):
-            await original.stop(name)
-            original.start(name)
-            await original.until(original.serving)
+        await restart_upgraded(original, monkeypatch)
         server = original.server(original.leader)
         assert server.state.version == state_version.LATEST_STATE_VERSION
         assert await server.clients.offline.check_in("lap7", OfflineReturn(key)) is None

@@ -5,8 +5,8 @@ it.
 import asyncio
 
 import pytest
+from support.virtual.older_data import restart_upgraded, write_state_version
 
-from licraft.core import state_version
 from licraft.offline.ticket import parse_ticket
 from licraft.schema.checkouts import ClientInfo
 from licraft.schema.offline import OfflineRenewal, OfflineRequest, OfflineReturn
@@ -125,17 +125,13 @@ async def test_seat_issued_by_an_older_release_is_bound_to_the_first_machine_tha
     pool, monkeypatch
 ):
     """An older release does not store the machine, because it shows that field to everyone."""
-    monkeypatch.setattr(state_version, "LATEST_STATE_VERSION", 2)
+    write_state_version(monkeypatch, 2)
     async with pool:
         await pool.install({"cad": 5})
         key = ticket((await checkout_offline(pool, LAP7))[1]).key
         assert pool.server(pool.leader).state.pool_held["lap"].held_for == ""
         assert (await checkout_offline(pool, LAP7))[0] == 200
-        monkeypatch.undo()
-        for name in pool.names:
-            await pool.stop(name)
-            pool.start(name)
-        await pool.until(pool.serving)
+        await restart_upgraded(pool, monkeypatch)
         assert (await checkout_offline(pool, LAP7))[0] == 400, "it may be anybody's"
         answers = await asyncio.gather(
             renew(pool, key, LAP7, "alpha"), renew(pool, key, OTHER, "beta")

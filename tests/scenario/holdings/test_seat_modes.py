@@ -98,12 +98,7 @@ async def test_client_beyond_the_share_limit_gets_a_new_seat(pool):
         assert await request_seat(pool, server, host="ws9", id="9") == "no_seats"
 
 
-@pytest.mark.parametrize(("version", "status"), [(4, "converted"), (5, "renewed")])
-async def test_shared_seat_survives_a_server_crash_for_both_clients(
-    pool, monkeypatch, version, status
-):
-    """Before state version 5, the restarted server has to learn who shares the seat."""
-    monkeypatch.setattr("licraft.core.state_version.LATEST_STATE_VERSION", version)
+async def test_shared_seat_survives_a_server_crash_for_both_clients(pool):
     async with pool:
         await pool.install({"cad": 1}, options=SHARED)
         server = pool.leader
@@ -117,7 +112,7 @@ async def test_shared_seat_survives_a_server_crash_for_both_clients(
         await pool.checkin(server, result.token or first.token)
         assert await request_seat(pool, server, "bob") == "no_seats"
         (result,) = await pool.heartbeat(server, second.token)
-        assert result.status == status
+        assert result.status == "renewed"
         assert result.token not in (first.token, second.token)
         (result,) = await pool.heartbeat(server, result.token or second.token)
         assert result.status == "renewed"

@@ -272,18 +272,3 @@ async def test_release_request_does_not_hide_the_time_limit_warning(pool):
         await pool.server("alpha").admin.release_requests.create(AskRequest(ann.seat.id, "bob"))
         await run(56, [ann], "alpha")
         assert len(ann.warnings) == 2
-
-
-async def test_servers_that_ignore_the_rule_are_named(pool):
-    async with pool:
-        await pool.install({"cad": 1})
-        alpha, text = pool.server("alpha"), f"number: 1\nrules:\n{RULE}"
-        alpha.state.servers["gamma"].max_state_version = 3
-        ignored = "line 3: servers of an earlier release ignore `max_time`: upgrade gamma"
-        assert (
-            await alpha.admin.change_handlers.install_policy(PolicyRequest(text))
-        ).detail.startswith(ignored)
-        await alpha.admin.change_handlers.install_policy(PolicyRequest(text, anyway=True))
-        assert f"policy 1, {ignored}" in alpha.admin.views.pool_status().trouble
-        alpha.state.servers["gamma"].max_state_version = 4
-        assert not alpha.admin.views.pool_status().trouble

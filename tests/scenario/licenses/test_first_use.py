@@ -3,6 +3,7 @@
 from types import SimpleNamespace
 
 import pytest
+from support.virtual.older_data import write_state_version
 
 from licraft.api.guests import _anonymize_dry_run, _redact_pool_view
 from licraft.core import state_version
@@ -87,7 +88,7 @@ async def test_steps_end_for_good_with_a_brief_checkout_on_any_server():
 
 async def test_upgraded_pool_has_no_steps(monkeypatch):
     latest = state_version.LATEST_STATE_VERSION
-    monkeypatch.setattr(state_version, "LATEST_STATE_VERSION", 5)
+    write_state_version(monkeypatch, 5)
     async with InProcessPool(1) as pool:
         monkeypatch.undo()
         await restart(pool)

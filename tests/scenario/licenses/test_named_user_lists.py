@@ -2,9 +2,9 @@
 
 import pytest
 from support.virtual.named_users import assign, install, request_for, sign
+from support.virtual.older_data import restart_upgraded, write_state_version
 
 from licraft.api.metrics.server_metrics import render_metrics
-from licraft.core import state_version
 from licraft.schema.checkouts import ClientInfo
 from licraft.schema.named_users import NamedUserCounts, NamedUserRequest
 from licraft.schema.offline import OfflineRequest
@@ -154,7 +154,7 @@ COMPOSED, DECOMPOSED = "j\u00f6rg", "jo\u0308rg"
     [((), "active"), ((DECOMPOSED,), "active"), ((COMPOSED, DECOMPOSED), "removed")],
 )
 async def test_an_upgrade_merges_the_unicode_forms_of_a_name(pool, monkeypatch, removed, status):
-    monkeypatch.setattr(state_version, "LATEST_STATE_VERSION", 4)
+    write_state_version(monkeypatch, 4)
     async with pool:
         await install(pool, sign(pool, named_users=2))
         for name in (DECOMPOSED, COMPOSED):
@@ -162,11 +162,7 @@ async def test_an_upgrade_merges_the_unicode_forms_of_a_name(pool, monkeypatch, 
         for name in removed:
             await remove(pool, name)
         assert list(await users(pool)) == [DECOMPOSED, COMPOSED]
-        monkeypatch.undo()
-        for name in pool.names:
-            await pool.stop(name)
-            pool.start(name)
-            await pool.until(pool.serving)
+        await restart_upgraded(pool, monkeypatch)
         await pool.advance(1.0)
         for server in pool.names:
             assert [(u.user, u.status) for u in (await users(pool, server)).values()] == [

@@ -6,7 +6,6 @@ from msgspec import UNSET
 
 from licraft.api.guests import _redact_pool_view
 from licraft.api.metrics.server_metrics import render_metrics
-from licraft.core import state_version
 from licraft.core.pool.state import PoolState
 from licraft.schema.pool import PoolSettings
 from licraft.server.consensus.admin_identity import REQUESTER, AdminRequester
@@ -90,12 +89,3 @@ async def test_a_restored_pool_expects_backups_from_the_restore_on():
         assert find_alert(pool) is None
         await pool.advance(2 * INTERVAL_S)
         assert find_alert(pool)
-
-
-async def test_a_pool_with_older_servers_claims_nothing(monkeypatch):
-    monkeypatch.setattr(state_version, "LATEST_STATE_VERSION", 5)
-    async with InProcessPool(1) as pool:
-        monkeypatch.undo()
-        assert admin(pool).views.pool_status().last_backup is UNSET
-        assert "upgrade" in (await admin(pool).backups.record_backup()).detail
-        assert "upgrade" in (await set_interval(pool, INTERVAL_S)).detail

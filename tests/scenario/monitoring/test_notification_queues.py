@@ -4,8 +4,9 @@ import asyncio
 from itertools import pairwise
 
 import pytest
+from support.virtual.older_data import write_state_version
 
-from licraft.alerts import alerts, legacy_alerts
+from licraft.alerts import alerts
 from licraft.core import state_version
 from licraft.core.log.commands import RecordAlerts
 from licraft.core.rules.alerts import MAX_TRACKED_ALERTS
@@ -303,7 +304,7 @@ async def upgrade(pool, monkeypatch):
 
 
 async def test_notifications_of_an_old_leader_are_neither_repeated_nor_resolved(good, monkeypatch):
-    monkeypatch.setattr(state_version, "LATEST_STATE_VERSION", 3)
+    write_state_version(monkeypatch, 3)
     old = {
         "cad (N seats): expires on N, soon, at the end of the day (UTC)": (
             "cad (6 seats): expires on 2027-01-18, in 12 days, at the end of the day (UTC)"
@@ -323,19 +324,3 @@ async def test_notifications_of_an_old_leader_are_neither_repeated_nor_resolved(
         await pool.set_alerts()
         assert good.states("license_expiry") == ["begun", "over"]
         assert not pool.server("beta").state.tracked_alerts
-
-
-async def test_a_pool_with_old_servers_keeps_the_old_keys_and_wording(good, monkeypatch):
-    monkeypatch.setattr(state_version, "LATEST_STATE_VERSION", 3)
-    async with Pool(good) as pool:
-        problems = expiring(11), unbound("2dcad"), unbound("3dcad")
-        await pool.set_alerts(*problems, for_s=60.0)
-        notices = pool.server("beta").state.tracked_alerts
-        assert notices[legacy_alerts.legacy_key(problems[0])].text.startswith(
-            "cad (6 seats): expires on"
-        )
-        await upgrade(pool, monkeypatch)
-        await pool.set_alerts(*problems[1:], for_s=60.0)
-        assert good.states("seats_unbound") == ["begun", "begun"]
-        begun, over = (a for m in good.got for a in m.alerts if a.code == "license_expiry")
-        assert (begun.text, begun.key) == ("reworded", over.key)

@@ -286,16 +286,6 @@ async def test_no_cached_claims_with(pool, rules):
         assert not shared(pool)
 
 
-async def test_no_cached_claims_until_all_servers_are_upgraded(pool, monkeypatch):
-    """An earlier release would adopt a checkout without counting it."""
-    monkeypatch.setattr("licraft.core.state_version.LATEST_STATE_VERSION", 3)
-    async with pool:
-        first, _ = await install(pool, EACH.format(2))
-        assert pool.server(first).state.version == 3
-        await take(pool, first)
-        assert pool.server(first).state.quotas.counts == {"cad/each ann": 1}
-
-
 @pytest.mark.parametrize("limit", [1, 3])
 async def test_retry_finds_an_attempt_whose_claim_is_being_committed(pool, limit):
     async with pool:

@@ -5,7 +5,6 @@ import asyncio
 import pytest
 from support.virtual.scenario_helpers import count_committed
 
-from licraft.core import state_version
 from licraft.core.log.commands import InstallPolicy, RecountClaims, StageLdapChanges, SyncLdapGroups
 from licraft.core.pool.policy import PolicyFile
 from licraft.schema.checkouts import Authorization, CheckoutRequest, ClientInfo
@@ -570,14 +569,3 @@ async def test_a_server_that_crashes_during_its_turn_does_not_block_the_others(p
         directory.delay_s = 0.1
         async with asyncio.timeout(15):
             assert (await sync(pool)).error == ""
-
-
-async def test_during_an_upgrade_each_server_sends_a_wrong_password_once(
-    pool, directory, monkeypatch
-):
-    monkeypatch.setattr(state_version, "LATEST_STATE_VERSION", 4)
-    async with pool:
-        await install(pool, ONLY_DESIGN)
-        directory.accepted = "changed"
-        await pool.advance(110)
-        assert directory.failed_logins == len(pool.names)

@@ -1,7 +1,5 @@
 """A policy preview lists each holder once, even if the holders span several pages."""
 
-import pytest
-
 from licraft.schema import checkout_pagination
 from licraft.schema.checkouts import CheckoutRequest, ClientInfo
 from licraft.schema.policies import PolicyRequest
@@ -20,8 +18,7 @@ rules:
 """
 
 
-@pytest.mark.parametrize("is_gamma_old", [False, True])
-async def test_the_number_of_listings_does_not_grow_with_the_features(monkeypatch, is_gamma_old):
+async def test_the_number_of_listings_does_not_grow_with_the_features(monkeypatch):
     monkeypatch.setattr(checkout_pagination, "PAGE_SIZE", 9)
     monkeypatch.setattr(views, "LIST_LIMIT", 10)
     monkeypatch.setattr(ledger_sync, "LIST_LIMIT", 10)
@@ -43,8 +40,6 @@ async def test_the_number_of_listings_does_not_grow_with_the_features(monkeypatc
                 await pool.advance(0.001)
         await pool.advance(3.0)  # Until the servers have reported their seats in use.
         beta = pool.server("beta")
-        if is_gamma_old:  # An old server gets only requests from state version 2.
-            monkeypatch.setattr(beta.state.servers["gamma"], "max_state_version", 2)
         monkeypatch.setattr(ledger_sync.LedgerSync, "query_checkouts", counted)
         found = await beta.admin.policy_preview.preview(PolicyRequest(POLICY))
         monkeypatch.undo()
@@ -53,6 +48,4 @@ async def test_the_number_of_listings_does_not_grow_with_the_features(monkeypatc
     assert [rule.refused for rule in found.rules] == [[], sorted(users)]
     assert found.missing == []
     assert len([each for each in listings if each.server == "alpha"]) <= 5
-    assert {each.server for each in listings if each.feature} <= (
-        {"gamma"} if is_gamma_old else set()
-    )
+    assert not any(each.feature for each in listings)

@@ -3,8 +3,8 @@
 import json
 
 import pytest
+from support.virtual.older_data import restart_upgraded, write_state_version
 
-from licraft.core import state_version
 from licraft.policies.lint import lint_policy
 from licraft.policies.policy import read_policy
 from licraft.schema.checkouts import CheckoutRequest, ClientInfo
@@ -68,16 +68,12 @@ async def test_the_list_of_rules_shows_the_seats_of_each():
 
 
 async def test_counters_of_an_earlier_release_stay_until_the_next_policy(monkeypatch):
-    monkeypatch.setattr(state_version, "LATEST_STATE_VERSION", 4)
+    write_state_version(monkeypatch, 4)
     async with InProcessPool() as pool:
         await install(pool, *TWO_LIMITS)
         assert (await take_all(pool, "bob"))[0] == 3
         assert pool.server("alpha").state.quotas.counts == {"cad/line 1": 3}
-        monkeypatch.undo()
-        for name in pool.names:
-            await pool.stop(name)
-            pool.start(name)
-            await pool.until(pool.serving)
+        await restart_upgraded(pool, monkeypatch)
         assert pool.server("gamma").state.version > 4
         assert (await take_all(pool, "bob"))[0] == 0
         await install(pool, *TWO_LIMITS, number=2)

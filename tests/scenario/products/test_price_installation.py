@@ -7,7 +7,6 @@ import msgspec
 import pytest
 from support.virtual.license_installation import a_pool, add, file_of, install
 
-from licraft.core import state_version
 from licraft.errors import LicenseError
 from licraft.licensing.codes import make_code
 from licraft.licensing.keys import generate
@@ -109,23 +108,6 @@ async def test_a_price_may_be_in_the_units_of_another_vendor():
             file_of(pool, UNITS | {"feature": "x"})
         )
         assert "the license has no code for units" in refusal.detail
-
-
-async def test_prices_wait_until_all_servers_are_upgraded(monkeypatch):
-    monkeypatch.setattr(state_version, "LATEST_STATE_VERSION", 3)
-    async with a_pool(3) as pool:
-        await install(pool, UNITS)
-        monkeypatch.undo()
-        for name, older in (("alpha", "beta, gamma"), ("beta", "gamma"), ("gamma", "")):
-            await pool.stop(name)
-            pool.start(name)
-            await pool.until(pool.serving)
-            answer = await add(pool, SIM)
-            assert not older or answer.detail == (
-                "the code s is a price code (sim is paid with units) that older releases of "
-                f"licraft cannot enforce: first upgrade and start {older}"
-            )
-        assert isinstance(answer, Installed)
 
 
 LEVELED = SIM | {"count": 4, "level": "user"}

@@ -5,7 +5,7 @@ A release supports the command versions up to its own (`licraft.core.state_versi
 
 from collections.abc import Mapping
 
-from licraft.core.state_version import LATEST_STATE_VERSION
+from licraft.core.state_version import LATEST_STATE_VERSION, OLDEST_SERVED_VERSION
 from simulation.checkers.entry import Entry
 
 
@@ -20,6 +20,8 @@ class Releases:
         """After each entry that is more than renewals."""
         if entry.renews:
             return ""
-        known = LATEST_STATE_VERSION if self._knows is None else self._knows.get(entry.server, 1)
+        known = LATEST_STATE_VERSION
+        if self._knows is not None:
+            known = self._knows.get(entry.server, OLDEST_SERVED_VERSION)
         new = [type(c).__name__ for c in entry.commands if known < c.SINCE]
         return f"{entry.server} knows version {known}, and has to apply {new}" if new else ""

@@ -21,6 +21,7 @@ if TYPE_CHECKING:
     from simulation.injection.faults import FaultInjector
 
 NEXT = state_version.LATEST_STATE_VERSION + 1
+OLDEST = state_version.OLDEST_SERVED_VERSION
 NOTE_S = 1.0
 
 _come_up = ServerLease._propose_server_up
@@ -34,7 +35,7 @@ def next_release() -> Iterator[None]:
 
     def come_up(self: ServerLease, now: float, status: EngineStatus):
         with patch.object(
-            state_version, "LATEST_STATE_VERSION", _knows.get(self._config.server, 1)
+            state_version, "LATEST_STATE_VERSION", _knows.get(self._config.server, OLDEST)
         ):
             _come_up(self, now, status)
 
@@ -63,13 +64,13 @@ class Upgrades:
         while True:
             await asyncio.sleep(NOTE_S)
             for name in self._run.pool.running:
-                if self.knows.get(name, 1) == NEXT:
+                if self.knows.get(name) == NEXT:
                     self._run.pool.server(name).proposer.try_commit_once(_note(name))
 
     async def _upgrade(self):
         """A server is stopped, in an orderly way or not, and is the next release's from now on."""
         run = self._run
-        old = [name for name in run.pool.names if self.knows.get(name, 1) < NEXT]
+        old = [name for name in run.pool.names if self.knows.get(name) != NEXT]
         if not old:
             return
         name = run.rng.choice(old)

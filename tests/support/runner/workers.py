@@ -11,7 +11,7 @@ import pytest
 REAL_TIME = re.compile(
     r"tests/(docs|page|conformance|contract|generated|integration|kubernetes)/"
     r"|tests/(unit/cli/servers/test_cli_demo|chaos/test_real_pools)"
-    r"|tests/released/(mixed_pools/|programs/|upgrades/)"
+    r"|tests/released/(programs/|upgrades/)"
     r"|tests/released/\w+/test_(exports|formats|http_api|license_models)\."
 )
 """Matches the tests that mostly wait in real time and use little CPU."""

@@ -6,7 +6,6 @@ from support.virtual.scenario_helpers import heartbeat_and_confirm
 
 ANN = ClientInfo("c1", "ann", "ws1")
 BOB = ClientInfo("c2", "bob", "ws2")
-VERSION_OF_1_1 = 7
 
 
 async def take(pool, client, **more):

@@ -6,17 +6,17 @@ from support.state.pools import BETA, Pool
 
 from licraft.core.log.commands import RenewLease, ServerUp
 from licraft.core.pool import flap_damping
-from licraft.core.state_version import LATEST_STATE_VERSION
+from licraft.core.state_version import OLDEST_SERVED_VERSION
 
 
-def restart(pool, times, knows=LATEST_STATE_VERSION):
+def restart(pool, times, knows=OLDEST_SERVED_VERSION):
     for _ in range(times):
         pool.now(ServerUp(BETA, pool.state.servers[BETA].incarnation + 1, 0.8, "nonce", knows))
     return pool.state.servers[BETA]
 
 
 def test_the_probation_doubles_until_the_seats_can_be_reclaimed():
-    pool = Pool(knows=LATEST_STATE_VERSION)
+    pool = Pool(knows=OLDEST_SERVED_VERSION)
     waits_s = [
         flap_damping.required_stable_time_s(restart(pool, 1).penalty, 3.0, 60.0) for _ in range(8)
     ]
@@ -24,7 +24,7 @@ def test_the_probation_doubles_until_the_seats_can_be_reclaimed():
 
 
 def test_a_server_that_has_flapped_for_long_is_healthy_after_36_renewals():
-    pool = Pool(knows=LATEST_STATE_VERSION)
+    pool = Pool(knows=OLDEST_SERVED_VERSION)
     beta = restart(pool, 100)
     for serial in range(1, 37):
         assert not beta.is_healthy

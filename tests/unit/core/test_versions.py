@@ -84,3 +84,10 @@ def test_a_pool_uses_the_newest_version_that_all_servers_support_and_never_downg
     assert knows(pool, BETA, 1) == STALE
     assert pool.state.servers[BETA].incarnation == incarnation
     assert pool.state.version == 2
+
+
+@pytest.mark.parametrize(("old", "knows", "new"), [(1, 9, 8), (6, 9, 8), (6, 8, 6), (8, 9, 8)])
+def test_only_a_server_of_version_9_overrules_a_member_that_is_behind(old, knows, new):
+    pool = Pool(knows=old)
+    pool.now(ServerUp(ALPHA, pool.state.servers[ALPHA].next_incarnation, 0.8, "nonce", knows))
+    assert pool.state.version == new

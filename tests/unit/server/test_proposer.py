@@ -14,7 +14,7 @@ from licraft.core.log.commands import Borrow, Command, FormPool, LogEntry, Membe
 from licraft.core.log.events import AppliedEntry
 from licraft.core.pool.state import PoolState
 from licraft.core.seats.borrow_types import BorrowReason
-from licraft.core.state_version import LATEST_STATE_VERSION
+from licraft.core.state_version import LATEST_STATE_VERSION, OLDEST_SERVED_VERSION
 from licraft.errors import NotExecuted, OutcomeUnknown, TooLarge
 from licraft.replication.engine import MAX_COMMAND_BYTES
 from licraft.server.consensus.proposer import Proposer
@@ -282,7 +282,7 @@ async def test_engine_error_fails_only_one_entry():
 
 async def test_commands_of_two_versions_are_not_in_one_entry():
     machine, log, _ = a_server()
-    version, written = 1, []
+    version, written = OLDEST_SERVED_VERSION, []
     log.on_proposed = lambda server, command: written.append(command[0])
     engine = ScriptedEngine(log, "alpha", machine)
     proposer = machine.proposer = Proposer("alpha", engine, lambda: version, describe_upgrade)
@@ -292,7 +292,7 @@ async def test_commands_of_two_versions_are_not_in_one_entry():
     version = LATEST_STATE_VERSION
     outcomes += [proposer.submit(command(number)) for number in (3, 4)]
     await asyncio.gather(*outcomes)
-    assert written == [1, 1, 1, LATEST_STATE_VERSION]
+    assert written == [1, OLDEST_SERVED_VERSION, OLDEST_SERVED_VERSION, LATEST_STATE_VERSION]
     assert [len(entry.commands) for entry in machine.entries[-3:]] == [1, 1, 2]
 
 

@@ -1,1 +1,0 @@
-"""Pools in which released and current servers run together."""
