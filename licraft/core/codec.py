@@ -136,8 +136,14 @@ def _decode_version_prefixed_json[T](kind: type[T], data: bytes) -> T:
 
 @cache
 def _field_names(kind: Any, version: int) -> tuple[str, ...]:
-    """Return the names of the fields that a dataclass has in state version `version`."""
-    return tuple(f.name for f in fields(kind) if f.metadata.get("since", 1) <= version)
+    """Return the names of a dataclass's fields in state version `version`, in their stored order.
+
+    That is the order of their declaration, unless the class has a `STORED_ORDER`.
+    """
+    names = [f.name for f in fields(kind) if f.metadata.get("since", 1) <= version]
+    if order := getattr(kind, "STORED_ORDER", ""):
+        names.sort(key=order.split().index)
+    return tuple(names)
 
 
 @cache
