@@ -4,10 +4,9 @@ import os
 import re
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
-from http.client import HTTPResponse
 from pathlib import Path
 from urllib.parse import quote
-from urllib.request import ProxyHandler, Request, getproxies
+from urllib.request import getproxies
 
 from licraft.errors import TextError
 from licraft.util.outgoing_proxy import (
@@ -21,8 +20,7 @@ from licraft.util.text_input import read_text
 
 PROXY_SETTING = "`outbound.proxy` (`licraft setup --proxy URL`)"
 ALL_NOTIFICATIONS = "<notifications>"
-"""The entry of `no_proxy` that keeps the proxy for license updates alone. It is not a key of its
-own, because a server of 1.0 would refuse to start with one."""
+"""The entry of `no_proxy` that keeps the proxy for license updates alone."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -147,39 +145,3 @@ def _require_valid(proxy: ProxyUrl | None, name: str) -> ProxyUrl | None:
     if proxy and not proxy.is_valid:
         raise ValueError(f"{name} is not valid: expected a host, and a port from 1 to 65535")
     return proxy
-
-
-class RouteHandler(ProxyHandler):
-    """Replaces urllib's choice of a proxy, also after each redirect."""
-
-    handler_order = 900  # After the Host header has been set.
-
-    def __init__(self, route: Route, url: str) -> None:
-        super().__init__({})
-        self._route = route
-        self.url = url
-        """The URL of the latest request."""
-
-    def http_request(self, request: Request) -> Request:
-        """Direct a request to its proxy, if it has one. Raises ValueError."""
-        self.url = request.full_url
-        if proxy := self._route.find_proxy(self.url):
-            request.set_proxy(proxy.address, proxy.scheme)
-            for name, value in proxy.headers.items():
-                request.add_unredirected_header(name, value)
-        return request
-
-    https_request = http_request
-
-
-def read_at_most(response: HTTPResponse, max_bytes: int) -> bytes:
-    """Return the start of a response's body.
-
-    `read(max_bytes)` would keep everything after a negative chunk size (CPython issue 150751), and
-    makes an object of every chunk.
-    """
-    buffer = memoryview(bytearray(max_bytes))
-    size = 0
-    while size < max_bytes and (count := response.readinto(buffer[size:])):
-        size += count
-    return bytes(buffer[:size])

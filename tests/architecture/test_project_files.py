@@ -115,6 +115,7 @@ def test_the_client_loads_nothing_of_the_server():
     modules = set(subprocess.run(run, capture_output=True, text=True, check=True).stdout.split())
     assert "licraft.client" in modules
     unwanted = {"pysyncobj", "uvicorn", "starlette", "pydantic", "yaml", "cryptography", "numpy"}
+    unwanted |= {"httpx"}
     assert modules & unwanted == set()
     assert not any(name.startswith(("licraft.server", "licraft.replication")) for name in modules)
 

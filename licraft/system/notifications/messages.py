@@ -224,9 +224,6 @@ def neutralize_markup(text: str) -> str:
 
 def describe_error(error: BaseException) -> str:
     """Return the reason for a network or file error as a single line."""
-    cause = getattr(error, "reason", None)
-    if isinstance(cause, BaseException):
-        error = cause
     return to_safe_line(getattr(error, "strerror", None) or str(error) or type(error).__name__)
 
 

@@ -10,17 +10,16 @@ from email.utils import parsedate_to_datetime
 from pathlib import Path
 from urllib.parse import unquote, urlsplit
 
-from licraft import __version__
 from licraft.errors import TextError
 from licraft.system.certificates import read_ca_file
 from licraft.system.notifications.messages import DeliveryError, describe_error
 from licraft.system.outbound import Route, get_route
+from licraft.system.web_requests import USER_AGENT
 from licraft.util.outgoing_tls import create_outgoing_context
 from licraft.util.text_input import read_text, to_safe_line
 
 TIMEOUT_S = 15.0
 MAX_RESPONSE_BYTES = 4096
-USER_AGENT = f"licraft/{__version__}"
 _MAX_RETRY_AFTER_S = 3600.0
 _MAX_QUOTED_CHARS = 150
 _RETRIED_4XX = (408, 425, 429)

@@ -8,33 +8,14 @@ import json
 import re
 import time
 from base64 import b64decode, b64encode
-from contextlib import suppress
 from dataclasses import asdict, dataclass, field
-from http.client import HTTPException, HTTPResponse
 from pathlib import Path
-from typing import cast
-from urllib.error import HTTPError
-from urllib.request import HTTPRedirectHandler, HTTPSHandler, Request, build_opener
 
-from licraft.system.notifications.messages import DeliveryError, NotificationMessage, describe_error
-from licraft.system.notifications.network_helpers import (
-    MAX_RESPONSE_BYTES,
-    TIMEOUT_S,
-    Secret,
-    WebhookEndpoint,
-    read_secret,
-    tls_context,
-)
-from licraft.system.outbound import RouteHandler, read_at_most
+from licraft.system.notifications.messages import DeliveryError, NotificationMessage
+from licraft.system.notifications.network_helpers import Secret, WebhookEndpoint, read_secret
+from licraft.system.web_requests import WebRequestError, send_request
 
 _MAX_CHAT_TEXT = 4000
-
-
-class _NoRedirectHandler(HTTPRedirectHandler):
-    """A handler that rejects redirects, which would turn the POST into a GET without a body."""
-
-    def redirect_request(self, *_: object) -> None:
-        """Treat the redirect as an error."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,27 +32,19 @@ class WebhookChannel:
         body = _encode_webhook_body(message)
         headers = {"Content-Type": "application/json", **endpoint.headers()}
         headers |= self._make_signature_headers(message.id, body)
-        handlers = [_NoRedirectHandler(), HTTPSHandler(context=tls_context(self.ca_file))]
-        handlers.append(RouteHandler(endpoint.route, endpoint.url))
         try:
-            request = Request(endpoint.url, body, headers, method="POST")
-            build_opener(*handlers).open(request, timeout=TIMEOUT_S).close()
-        except HTTPError as response:
-            text = ""
-            with response, suppress(OSError, HTTPException):
-                text = read_at_most(cast("HTTPResponse", response), MAX_RESPONSE_BYTES).decode(
-                    errors="replace"
-                )
-            retry_after = response.headers.get("Retry-After", "")
-            raise endpoint.response_error(response.code, text, retry_after) from None
-        except (OSError, HTTPException, ValueError) as error:
-            raise endpoint.connection_error(describe_error(error)) from None
+            response = send_request(endpoint.url, endpoint.route, self.ca_file, headers, body=body)
+        except WebRequestError as error:
+            raise endpoint.connection_error(str(error)) from None
+        if not 200 <= response.status < 300:
+            text = response.body.decode(errors="replace")
+            raise endpoint.response_error(response.status, text, response.retry_after)
 
     def _make_signature_headers(self, message_id: str, body: bytes) -> dict[str, str]:
         # Dots separate the signed parts, so the ID must have none.
         id = re.sub(r"[^A-Za-z0-9-]", "_", message_id)
         now = str(int(time.time()))
-        headers = {"webhook-id": id, "webhook-timestamp": now}
+        headers = {"Webhook-Id": id, "Webhook-Timestamp": now}
         if self.secret_file is not None:
             secret = read_secret(self.secret_file, "secret_file")
             try:
@@ -79,7 +52,7 @@ class WebhookChannel:
             except ValueError:
                 raise DeliveryError("`secret_file`: the secret is not Base64") from None
             signature = hmac.digest(key, f"{id}.{now}.".encode() + body, "sha256")
-            headers["webhook-signature"] = f"v1,{b64encode(signature).decode()}"
+            headers["Webhook-Signature"] = f"v1,{b64encode(signature).decode()}"
         return headers
 
 

@@ -13,6 +13,7 @@ from hypothesis import strategies as st
 from licraft.errors import LicenseError
 from licraft.licensing.keys import generate, load_public_keys, public_text
 from licraft.licensing.update_files import name_update_file, read_update_file, write_update_file
+from licraft.system import web_worker
 from licraft.system.outbound import Route
 from licraft.system.update_download import check_update_url, download_update
 
@@ -48,6 +49,7 @@ def web_server(*responses, repeated=b"", pause_s=0.0):
             yield f"http://127.0.0.1:{listener.getsockname()[1]}/file"
         finally:
             stopped.set()
+            socket.create_connection(listener.getsockname()).close()  # In case no request came.
             thread.join()
 
 
@@ -69,6 +71,13 @@ def test_file_arrives_through_a_redirect_and_with_other_line_ends():
         assert fetch(url) == ["LIC1.a.b", "LIC1.c.d"]
 
 
+def test_redirects_are_limited(monkeypatch):
+    monkeypatch.setattr("licraft.system.update_download._MAX_REDIRECTS", 1)
+    moved = respond("302 Found", Location="/again")
+    with web_server(moved, moved) as url, pytest.raises(LicenseError, match="redirects more than"):
+        fetch(url)
+
+
 def test_missing_file_is_no_error():
     with web_server(respond("404 Not Found")) as url:
         assert fetch(url) is None
@@ -83,7 +92,7 @@ def test_missing_file_is_no_error():
         (respond(body=""), "the file is empty"),
         (respond(body=FILE[:-20]), "incomplete"),
         (respond(body=FILE[:20], Content_Length=len(FILE)), "incomplete"),
-        (respond(body="ff\r\nLIC", Transfer_Encoding="chunked"), "cut off"),
+        (respond(body="ff\r\nLIC", Transfer_Encoding="chunked"), "incomplete"),
         (respond(body=FILE[:-20] + "A" * 20), "damaged"),
         (respond(body=write_update_file(VENDOR, "B" * 43, [])), "for another pool"),
         (respond(body=write_update_file(generate().public, POOL_KEY, [])), "another vendor"),
@@ -104,17 +113,18 @@ def test_bad_response_is_explained(response, message):
     [
         (respond(), b"x" * 4096, 0.0, "more than 10000 bytes"),
         (respond("302 Found", Location="http://vendor.example/"), b"x" * 4096, 0.0, "HTTPS"),
-        (respond(), b"x", 0.02, "took more than 0.5 s|does not respond"),
-        (b"HTTP/1.1 200 OK\r\nX-Slow: ", b"x", 0.02, "took more than 0.5 s|does not respond"),
+        (respond(), b"x", 0.02, "takes too long"),
+        (b"HTTP/1.1 200 OK\r\nX-Slow: ", b"x", 0.02, "takes too long"),
+        (b"HTTP/1.1 200 OK\r\nX:" + b" " * 99_000 + b"\0\r\n\r\n", b"x", 0.02, "takes too long"),
     ],
-    ids=["huge", "huge redirect", "slow body", "slow header"],
+    ids=["huge", "huge redirect", "slow body", "slow header", "header that is slow to parse"],
 )
 def test_endless_response_is_cut_off(start, repeated, pause_s, message):
     with (
         web_server(start, repeated=repeated, pause_s=pause_s) as url,
         pytest.raises(LicenseError, match=message),
     ):
-        fetch(url, deadline_s=0.5 if pause_s else 30.0)
+        fetch(url, deadline_s=2.0 if pause_s else 30.0)
 
 
 @pytest.mark.parametrize(
@@ -127,12 +137,14 @@ def test_endless_response_is_cut_off(start, repeated, pause_s, message):
     ids=["negative chunk", "tiny chunks", "headers"],
 )
 def test_no_response_fills_the_memory(start, repeated):
+    with web_server(respond()) as url:  # httpx imports modules for its first request.
+        web_worker.fetch({"method": "GET", "url": url}, "", None, MAX_BYTES)
     with web_server(start + repeated * 50) as url, ExitStack() as stack:
         tracemalloc.start()
         stack.callback(tracemalloc.stop)
-        with pytest.raises(LicenseError):
-            fetch(url)
+        result = web_worker.fetch({"method": "GET", "url": url}, "", None, MAX_BYTES)
         peak = tracemalloc.get_traced_memory()[1]
+    assert "error" in result or len(result["body"]) == MAX_BYTES
     assert peak < 500_000
 
 
