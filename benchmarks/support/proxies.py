@@ -6,6 +6,7 @@ The proxy shares the clients' core, so the servers keep theirs.
 
 import os
 import socket
+import re
 import tempfile
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
@@ -83,7 +84,8 @@ def _write_haproxy_files(
 
 
 def _localize(name: str, replacements: Mapping[str, str]) -> str:
-    text = (_CONFIG / name).read_text()
+    text = (_CONFIG / name).read_text().replace("proxy_pass https:", "proxy_pass http:")
+    text = re.sub(r"(?m)^ +(proxy_ssl_|default-server ssl ).*\n", "", text)
     for shipped, local in replacements.items():
         assert shipped in text, f"{name} no longer contains {shipped}"
         text = text.replace(shipped, local)

@@ -8,17 +8,17 @@ server: gamma
 # granted. Never share this directory between servers, and never restore it from a backup.
 data_dir: data/gamma
 
-# Where clients and administrators connect. Unless the whole pool is on one trusted network, add
-# `tls: {cert: FILE, key: FILE}` here and write https:// in `servers` below.
-api: {listen: 0.0.0.0:7700}
+# Where clients and administrators connect. `tls` goes with https:// in `servers` below. Without
+# it, access tokens are sent unencrypted.
+api: {listen: 0.0.0.0:7700, tls: {cert: gamma-https.crt, key: gamma-https.key}}
 
 # All servers of the pool; use the same list in every configuration file. The first server that is
 # running and caught up becomes the leader. Once the pool is formed, its replicated membership takes
 # precedence: change that with `licraft server add` and `remove`.
 servers:
-  - {name: alpha, api: http://10.0.0.11:7700, peer: 10.0.0.11:7800}
-  - {name: beta,  api: http://10.0.0.12:7700, peer: 10.0.0.12:7800}
-  - {name: gamma, api: http://10.0.0.13:7700, peer: 10.0.0.13:7800}
+  - {name: alpha, api: https://10.0.0.11:7700, peer: 10.0.0.11:7800}
+  - {name: beta,  api: https://10.0.0.12:7700, peer: 10.0.0.12:7800}
+  - {name: gamma, api: https://10.0.0.13:7700, peer: 10.0.0.13:7800}
 
 # Where the other servers connect, and the certificates that authenticate them (mutual TLS).
 peer_listen: 0.0.0.0:7800

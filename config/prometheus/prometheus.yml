@@ -1,6 +1,6 @@
 # Sample Prometheus configuration for a licraft pool. Copy the sections that you need into your own
-# prometheus.yml. Put the rule files and your pool's `client.token` in the same directory, and make
-# the token readable by Prometheus.
+# prometheus.yml. Put the rule files and your pool's `client.token` and `ca.crt` in the same
+# directory, and make the token readable by Prometheus.
 
 global:
   scrape_interval: 15s
@@ -15,9 +15,9 @@ scrape_configs:
   - job_name: licraft
     authorization:
       credentials_file: client.token
-    # For servers with `api.tls`:
-    # scheme: https
-    # tls_config: {ca_file: ca.crt}
+    # For a pool without HTTPS, delete these two lines.
+    scheme: https
+    tls_config: {ca_file: ca.crt}
     static_configs:
       # All servers of the pool. The labels appear in dashboards and alerts.
       - targets: ["10.0.0.11:7700"]

@@ -102,7 +102,10 @@ def _parse_public_url(context: click.Context, parameter: click.Parameter, url: s
 )
 @click.option("--systemd", is_flag=True, help="Also write a systemd unit for each server.")
 @click.option(
-    "--https", is_flag=True, help="Serve the API over https, with certificates from the pool's CA."
+    "--https/--http",
+    default=None,
+    help="Whether to encrypt the API, with certificates from the pool's CA. With --http, anyone on "
+    "the network can read the access tokens. Default: HTTPS, unless every address is loopback.",
 )
 @click.option(
     "--public-url",
@@ -121,7 +124,7 @@ def init(
     pool: str,
     witnesses: tuple[str, ...],
     systemd: bool,
-    https: bool,
+    https: bool | None,
     public_url: str,
     site: bool,
 ) -> None:
@@ -130,10 +133,9 @@ def init(
     This writes a configuration file and a certificate for each server, and the access tokens, to
     DIR. It then prints the next steps as commands that you can paste.
 
-    Existing files are never overwritten. With --https, clients or the load balancer need the pool's
-    ca.crt. With --site, the configuration names no license file and no vendor key. Otherwise,
-    the pool trusts the keys in the vendor-keys directory of the archive that this command runs
-    from.
+    Existing files are never overwritten. With --site, the configuration names no license file and
+    no vendor key. Otherwise, the pool trusts the keys in the vendor-keys directory of the archive
+    that this command runs from.
 
     \b
     licraft init pool
@@ -146,6 +148,8 @@ def init(
             f"{len(servers)} servers are given; a pool has at most {MAX_SERVERS}"
         )
     servers = _mark_witnesses(servers or plan_local_servers(count or 3, port), witnesses)
+    is_local = all(is_loopback(server.host) for server in servers)
+    https = not is_local if https is None else https
     servers = tuple(replace(each, https=https) for each in servers)
     key_files = () if site else tuple(list_vendor_keys())
     keys, _ = load_trusted_keys(key_files)
@@ -168,7 +172,7 @@ def init(
     )
     if https and public_url:
         click.echo(f"The load balancer needs {directory / 'ca.crt'} to verify the servers.")
-    if not public_url and all(is_loopback(server.host) for server in servers):
+    if is_local and not public_url:
         click.echo(
             "Only this machine can reach the pool. To serve other machines, create it with "
             "--server NAME=HOST:7700:7800."

@@ -572,8 +572,8 @@ server: {server}
 # granted. Never share this directory between servers, and never restore it from a backup.
 data_dir: {data_dir}
 
-# Where clients and administrators connect. Unless the whole pool is on one trusted network,
-# add `tls: {{cert: FILE, key: FILE}}` here and write https:// in `servers` below.
+# Where clients and administrators connect. `tls` goes with https:// in `servers` below. Without
+# it, access tokens are sent unencrypted.
 api: {{listen: {api_listen}{tls}}}
 {public_url}
 # All servers of the pool; use the same list in every configuration file. The first server

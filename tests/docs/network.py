@@ -50,6 +50,8 @@ class Network:
 
     def here(self, text: str) -> str:
         """What a page says, with addresses of this machine; ValueError if it names another one."""
+        if _HOST.search(text) and "--http" not in text:  # On loopback, this is not the default.
+            text = text.replace("licraft init ", "licraft init --https ")
         text = _HOST.sub(lambda host: self.begin + host[1], text)
         for address in _ADDRESS.findall(text):
             if not address.startswith(("127.", "0.0.0.0")):

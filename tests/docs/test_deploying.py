@@ -30,12 +30,12 @@ def test_the_unit_of_a_package_gets_server_yaml_and_no_other_server_is_touched(t
         (
             "licraft deploy --dir pool --ssh '{name}'",
             "licraft: pool/vendor.pub does not exist: alpha will not grant seats from that vendor\n"
-            "alpha: updated admin.token, alpha.crt, alpha.key, ca.crt and 3 more; started",
+            "alpha: updated admin.token, alpha-https.crt, alpha-https.key, alpha.crt and 5 more; started",
         ),
         (
             "ssh alpha 'cd /etc/licraft; stat -c \"%a %U %G\" * | uniq; echo *'",
-            "644 root licraft\n640 root licraft\nacme.alpha.formed "
-            "admin.token alpha.crt alpha.key ca.crt client.token pool.secret server.yaml",
+            "644 root licraft\n640 root licraft\nacme.alpha.formed admin.token alpha-https.crt "
+            "alpha-https.key alpha.crt alpha.key ca.crt client.token pool.secret server.yaml",
         ),
         ("ssh alpha 'ls /var/lib/licraft-marker/licraft/servers/*'", "acme.alpha.formed"),
         ("ssh alpha 'systemctl stop licraft; rm -r /var/lib/licraft /var/lib/licraft-marker'",),

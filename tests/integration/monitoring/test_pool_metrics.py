@@ -140,6 +140,7 @@ def test_metrics_pass_promtool_lint(calm):
 def test_the_configuration_for_prometheus_is_valid(tmp_path):
     files = shutil.copytree(RULES, tmp_path / "prometheus")
     (files / "client.token").write_text("a-token")
+    (files / "ca.crt").touch()
     promtool("check", "config", "prometheus.yml", within=files)
 
 

@@ -76,6 +76,7 @@ def deployment(tmp_path_factory):
     """A running pool, and both load balancers, which take turns at its public URL."""
     directory = tmp_path_factory.mktemp("balanced")
     with closing(ServerPool(directory / "pool", lease_s=2.0, ttl_s=TTL_S)) as pool:
+        pool.enable_https()
         nginx = LoadBalancer("nginx", pool, directory / "nginx", prefix=PREFIX)
         haproxy = LoadBalancer(
             "haproxy", pool, directory / "haproxy", prefix=PREFIX, port=nginx.port

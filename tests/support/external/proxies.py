@@ -1,6 +1,7 @@
 """Runs a real nginx or HAProxy in front of a `ServerPool`, with the configuration in `config/`.
 
-Only addresses, ports and paths are substituted, so the tests cover what operators copy.
+Only addresses, ports and paths are substituted, so the tests cover what operators copy. For a pool
+without HTTPS, the files are edited as the manual describes.
 """
 
 import os
@@ -20,6 +21,7 @@ PREFIX = "/licenses"
 
 _CONFIG = Path(__file__).resolve().parents[3] / "config"
 _SERVER_LINES = re.compile(r"(?m)^( +server )(\w+ +)?10\.0\.0\.11:7700(.*)\n.*\n.*\n")
+_NAME_LINES = re.compile(r'(?m)^(?: +"~10\.0\.0\..*\n)+')
 # The shipped files are included by, or appended to, the distribution's main configuration.
 _NGINX_MAIN = """\
 daemon off; master_process off; pid nginx.pid;
@@ -128,16 +130,24 @@ class LoadBalancer:
 
     def _localize(self, name: str, local: dict[str, str]) -> str:
         """Return a shipped file with the pool's servers and the replacements in `local`."""
+        addresses = {server: url.partition("://")[2] for server, url in self._pool.urls.items()}
 
         def server_lines(match: re.Match[str]) -> str:
             keyword, named, options = match.groups()
             return "".join(
-                f"{keyword}{f'{server} ' if named else ''}{url.removeprefix('http://')}{options}\n"
-                for server, url in self._pool.urls.items()
+                f"{keyword}{f'{server} ' if named else ''}{address}{options}\n"
+                for server, address in addresses.items()
             )
 
         text = _SERVER_LINES.sub(server_lines, (_CONFIG / name).read_text())
+        names = "".join(f'"~{address}$" {server};\n' for server, address in addresses.items())
+        text = _NAME_LINES.sub(names, text)
         assert "10.0.0." not in text, text
+        if all(url.startswith("https:") for url in self._pool.urls.values()):
+            local = local | {f"/etc/{self.kind}/licraft-ca.crt": f"{self._pool.directory}/ca.crt"}
+        else:
+            text = re.sub(r"(?m)^ +(proxy_ssl_|default-server ssl ).*\n", "", text)
+            text = text.replace("proxy_pass https:", "proxy_pass http:")
         for shipped, used in local.items():
             assert shipped in text, shipped
             text = text.replace(shipped, used)

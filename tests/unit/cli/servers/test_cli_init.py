@@ -53,6 +53,25 @@ def test_https_gives_each_server_a_certificate_and_an_https_url(tmp_path):
         )
 
 
+@pytest.mark.parametrize(
+    ("options", "scheme"),
+    [
+        ("--server a=10.0.0.11", "https"),
+        ("--server a=127.0.0.1 --server b=b.example --site", "https"),
+        ("--server a=10.0.0.11 --public-url http://gateway.example", "https"),
+        ("--server a=10.0.0.11 --http", "http"),
+        ("--server a=localhost --server b=[::1]:1:2", "http"),
+        ("--servers 2", "http"),
+        ("--servers 2 --https", "https"),
+    ],
+)
+def test_tokens_cross_a_network_unencrypted_only_on_request(tmp_path, options, scheme):
+    assert run(tmp_path, *options.split()).exit_code == 0
+    for settings in all_settings(tmp_path).values():
+        assert {each.api.partition(":")[0] for each in settings.servers} == {scheme}
+        assert bool(settings.api.tls) == (scheme == "https")
+
+
 def test_witness_gets_the_setting_and_is_not_suggested_to_clients(tmp_path):
     run(tmp_path / "pool", "--witness", "gamma")
     connection = read_directory_connection(tmp_path / "pool", admin=False)
@@ -136,7 +155,7 @@ def test_named_servers_listen_where_others_can_reach_them(tmp_path):
     assert result.exit_code == 0, result.output
     found = all_settings(tmp_path)
     assert [entry.name for entry in found["no"].servers] == ["no", "2", "c"]
-    assert found["2"].own_server_entry.api == "http://[fd00::2]:443"
+    assert found["2"].own_server_entry.api == "https://[fd00::2]:443"
     assert found["2"].own_server_entry.peer == "[fd00::2]:7801"
     assert (found["no"].api.listen.host, found["no"].peer_address.host) == ("::", "::")
     assert (found["2"].api.listen.host, found["2"].peer_address.host) == ("::", "::")
