@@ -8,7 +8,7 @@ import click
 from licraft.cli.common.terminal.confirmation import require_confirmation
 from licraft.cli.common.terminal.errors import CommandError
 from licraft.cli.common.terminal.output import join_names, print_message
-from licraft.cli.deploy.deployment import Deployment
+from licraft.cli.deploy.deployment import Deployment, overwrite_option
 from licraft.cli.deploy.managed_pool import ManagedPool, pool_directory_options
 from licraft.client import Client
 from licraft.errors import ClientError
@@ -34,9 +34,15 @@ from licraft.provisioning.certificate_renewal import (
     is_flag=True,
     help="Only dismiss the alert about the old CA, once all clients have the new ca.crt.",
 )
+@overwrite_option
 @pool_directory_options
 def renew(
-    new_authority: bool, yes: bool, dismiss_old_ca: bool, directory: Path, ca: Path | None
+    new_authority: bool,
+    yes: bool,
+    dismiss_old_ca: bool,
+    overwrite: tuple[str, ...],
+    directory: Path,
+    ca: Path | None,
 ) -> None:
     """Renew the pool's certificates, or replace its CA.
 
@@ -65,7 +71,7 @@ def renew(
         click.echo("The alert about the old ca.crt is dismissed.")
         return
     renewer = CertificateRenewer(directory, pool.servers, datetime.now(UTC))
-    deployment = Deployment(pool)
+    deployment = Deployment(pool, overwrite=overwrite)
     deployment.inspect_machines()
     was_replacing = renewer.find_old_ca_https_expiry() is not None
     old_ca = _read_ca(directory)

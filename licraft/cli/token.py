@@ -18,7 +18,7 @@ from licraft.cli.common.terminal.output import (
     print_message,
     print_table,
 )
-from licraft.cli.deploy.deployment import Deployment
+from licraft.cli.deploy.deployment import Deployment, overwrite_option
 from licraft.cli.deploy.managed_pool import ManagedPool, pool_directory_options
 from licraft.errors import PoolUnavailable
 from licraft.provisioning.pool_directory import ROLES, add_token, revoke_old_tokens
@@ -72,8 +72,9 @@ def token() -> None:
 
 @token.command()
 @_role_argument
+@overwrite_option
 @pool_directory_options
-def new(role: str, directory: Path, ca: Path | None) -> None:
+def new(role: str, overwrite: tuple[str, ...], directory: Path, ca: Path | None) -> None:
     """Create a new access token; the old token remains valid.
 
     The new token is added as the first line of the token file, which is deployed to all servers. No
@@ -83,7 +84,7 @@ def new(role: str, directory: Path, ca: Path | None) -> None:
     licraft token new client --dir pool
     """
     pool = ManagedPool(directory, ca)
-    deployment = Deployment(pool)
+    deployment = Deployment(pool, overwrite=overwrite)
     deployment.inspect_machines()
     file, *_ = add_token(pool.servers, role)
     print_message(f"the new {role} token is the first line of {file}")
@@ -132,8 +133,11 @@ def users(directory: Path, ca: Path | None, as_json: bool) -> int:
 @token.command()
 @_role_argument
 @click.option("--yes", is_flag=True, help="Do not prompt, even if an old token is still in use.")
+@overwrite_option
 @pool_directory_options
-def forget(role: str, yes: bool, directory: Path, ca: Path | None) -> None:
+def forget(
+    role: str, yes: bool, overwrite: tuple[str, ...], directory: Path, ca: Path | None
+) -> None:
     """Revoke all access tokens except the newest.
 
     Clients that use an old token lose their seats. Personal access tokens stay valid. The command
@@ -148,7 +152,7 @@ def forget(role: str, yes: bool, directory: Path, ca: Path | None) -> None:
     pool = ManagedPool(directory, ca)
     if not any(server.read_tokens(role)[1:] for server in pool.servers):
         raise CommandError(f"there is no old {role} token: run `licraft token new {role}` first")
-    deployment = Deployment(pool)
+    deployment = Deployment(pool, overwrite=overwrite)
     deployment.inspect_machines()
     found = _collect_old_token_uses(pool, (role,))
     now = datetime.now(UTC)

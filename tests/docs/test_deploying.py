@@ -11,6 +11,10 @@ from docs.reader import Reader
 pytestmark = pytest.mark.gate
 
 UNIT = Path(__file__).resolve().parents[2] / "config/licraft.service"
+EDITED = (
+    "licraft: alpha: /etc/licraft/server.yaml was edited or installed by hand\n"
+    "licraft: no file was replaced. ... --overwrite alpha"
+)
 
 
 def follow(tmp_path, *steps):
@@ -30,7 +34,8 @@ def test_the_unit_of_a_package_gets_server_yaml_and_no_other_server_is_touched(t
         (
             "licraft deploy --dir pool --ssh '{name}'",
             "licraft: pool/vendor.pub does not exist: alpha will not grant seats from that vendor\n"
-            "alpha: updated admin.token, alpha-https.crt, alpha-https.key, alpha.crt and 5 more; started",
+            "alpha: updated admin.token, alpha-https.crt, alpha-https.key, alpha.crt and 5 more; "
+            "started",
         ),
         (
             "ssh alpha 'cd /etc/licraft; stat -c \"%a %U %G\" * | uniq; echo *'",
@@ -49,12 +54,25 @@ def test_the_unit_of_a_package_gets_server_yaml_and_no_other_server_is_touched(t
         ("sed -i '/name: alpha/{p;s/alpha/beta/;s/:7/:8/g}' pool/alpha.yaml",),
         ("licraft deploy --dir pool", "alpha: updated server.yaml; reloaded"),
         ("ssh alpha 'cd /etc/licraft; echo \\# mine | tee -a server.yaml server.yaml.new'",),
+        ("md5sum pool/*.* > sums; ssh alpha 'md5sum /etc/licraft/*' > installed",),
+        *(
+            (f"licraft {command} --dir pool", EDITED, 1)
+            for command in ("deploy", "renew --yes", "renew --new-authority", "token new admin")
+        ),
+        ("md5sum --quiet -c sums && ssh alpha md5sum --quiet -c < installed",),
+        ("licraft deploy --dir pool --overwrite beta", "licraft: beta: unknown server...", 2),
         (
-            "licraft deploy --dir pool",
+            "licraft deploy --dir pool --overwrite alpha",
             "licraft: alpha: kept the earlier server.yaml as /etc/licraft/server.yaml.before-...\n"
             "alpha: updated server.yaml; reloaded",
         ),
         ("ssh alpha 'cd /etc/licraft; grep -l mine *'", "server.yaml.before-...\nserver.yaml.new"),
+        ("echo \\# ours | tee -a pool/alpha.yaml | ssh alpha tee -a /etc/licraft/server.yaml",),
+        ("ssh alpha 'rm /etc/licraft/.installed-*'",),  # As if the files had been copied by hand.
+        ("licraft token new client --dir pool", "...\nalpha: updated client.token; reloaded\n..."),
+        ("ssh alpha 'echo \\# mine >> /etc/licraft/server.yaml'",),
+        ("licraft token forget client --dir pool --yes", EDITED, 1),
+        ("licraft token forget client --dir pool --yes --overwrite alpha", "...\nThe old ..."),
         ("cat pool/ca.key >> pool/ca.crt",),
         ("licraft deploy --dir pool", "...contains the private key from ca.key, ...", 2),
         ("licraft init new --pool other --server beta=10.0.0.12:7700:7800",),

@@ -6,7 +6,7 @@ from pathlib import Path
 import click
 
 from licraft.cli.common.terminal.output import join_names
-from licraft.cli.deploy.deployment import Deployment
+from licraft.cli.deploy.deployment import Deployment, overwrite_option
 from licraft.cli.deploy.managed_pool import ManagedPool, pool_directory_options
 from licraft.cli.deploy.release import unpack_archive
 from licraft.cli.deploy.targets import DeployError
@@ -49,6 +49,7 @@ def _validate_ssh_login(context: click.Context, parameter: click.Parameter, logi
     help="Install this archive, packed or unpacked, in place of the servers' current release.",
 )
 @click.option("--dry-run", is_flag=True, help="Show what would be done without changing anything.")
+@overwrite_option
 @pool_directory_options
 def deploy(
     names: tuple[str, ...],
@@ -57,6 +58,7 @@ def deploy(
     upgrade: bool,
     archive: Path | None,
     dry_run: bool,
+    overwrite: tuple[str, ...],
     directory: Path,
     ca: Path | None,
 ) -> None:
@@ -71,7 +73,7 @@ def deploy(
     Each server gets its configuration file, the files that it refers to, and its systemd unit. The
     command waits until the server confirms that it uses them, unless too few are running for a
     quorum. A local server that reads from the pool directory needs no copies, and is only reloaded
-    or restarted.
+    or restarted. If a file was edited on a server, nothing is changed, and the exit status is 1.
 
     If this command runs from the licraft archive, it installs that in /opt/licraft on each machine
     that has no licraft. A server on this machine needs no ssh.
@@ -93,7 +95,8 @@ def deploy(
     licraft deploy --dir pool --upgrade
     """
     root = click.get_current_context().with_resource(unpack_archive(archive)) if archive else None
-    deployment = Deployment(ManagedPool(directory, ca), names, login, root, upgrade or bool(root))
+    pool = ManagedPool(directory, ca)
+    deployment = Deployment(pool, names, login, root, upgrade or bool(root), overwrite=overwrite)
     if archive:
         deployment.retry_options = ["--archive", quote_argument(str(archive))]
     if login and not dry_run:

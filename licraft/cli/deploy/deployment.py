@@ -12,7 +12,7 @@ from pathlib import Path
 
 import click
 
-from licraft.cli.common.terminal.errors import CommandError
+from licraft.cli.common.terminal.errors import DENIED, CommandError
 from licraft.cli.common.terminal.next_steps import licraft_shell_command, quote_path
 from licraft.cli.common.terminal.output import join_names, print_message, sanitize_for_terminal
 from licraft.cli.deploy.installation import PROGRAM
@@ -50,6 +50,21 @@ _PROCESS_POLL_INTERVAL_S = 2.0
 _CERTIFICATE_KEYS = ("peer_tls.ca", "peer_tls.cert", "api.tls.cert")
 
 
+overwrite_option = click.option(
+    "--overwrite",
+    metavar="NAME",
+    multiple=True,
+    help="Replace the files that were edited on this server's machine, and keep a copy of each. "
+    "Repeat it for more servers.",
+)
+
+
+class EditedFilesError(click.ClickException):
+    """A refusal to replace files that someone has edited on a server's machine."""
+
+    exit_code = DENIED
+
+
 class Deployment:
     """A deployment of configuration, certificates and tokens to a pool's servers."""
 
@@ -60,12 +75,14 @@ class Deployment:
         login: str = "",
         archive: Path | None = None,
         upgrade: bool = False,
+        *,
+        overwrite: Sequence[str] = (),
     ) -> None:
         """Prepare a deployment to the servers in `names`, or to all servers if it is empty.
 
         `login` is a pattern for each server's ssh destination, such as `admin@{host}`. The
         unpacked `archive`, by default this process's own, is installed on the machines that have no
-        licraft, and with `upgrade` on all.
+        licraft, and with `upgrade` on all. Only the servers in `overwrite` may lose edited files.
         """
         self._archive = archive or find_own_archive()
         self._upgrade = upgrade
@@ -81,8 +98,9 @@ class Deployment:
         self._login = login or (read_text(kept).strip() if kept.exists() else "")
         self._has_explicit_names = bool(names)
         self._shells: dict[str, RootShell] = {}
+        self._may_overwrite = set(overwrite)
         known = [server.name for server in pool.servers]
-        if unknown := [name for name in names if name not in known]:
+        if unknown := [name for name in (*names, *overwrite) if name not in known]:
             raise CommandError(
                 f"{join_names(unknown)}: unknown server; the pool's servers with files in "
                 f"{pool.directory} are {join_names(known)}"
@@ -117,7 +135,8 @@ class Deployment:
     def inspect_machines(self) -> list[DeployTarget]:
         """Inspect the servers' machines and return them with the leader's machine last.
 
-        Raise DeployError if no machine can be reached.
+        Raise DeployError if no machine can be reached, and EditedFilesError if a deployment would
+        undo an edit. Call this before changing the pool directory.
         """
         absent = () if self._has_explicit_names else self._pool.unconfigured
         self._skipped = dict.fromkeys(
@@ -136,10 +155,25 @@ class Deployment:
                 found.append(target)
         if not found:
             self.require_all_servers_reached("nothing was changed")
+        self._require_no_edits(found)
         leader = self._pool.view.leader if self._pool.view else None
         return sorted(
             found, key=lambda target: target.server.name == parse_machine_name(leader or "")
         )
+
+    def _require_no_edits(self, targets: list[DeployTarget]) -> None:
+        edited = [t for t in targets if t.edited_files and t.server.name not in self._may_overwrite]
+        for target in edited:
+            for path in target.edited_files:
+                print_message(f"{target.server.name}: {path} was edited or installed by hand")
+        if edited:
+            options = " ".join(f"--overwrite {target.server.name}" for target in edited)
+            raise EditedFilesError(
+                f"no file was replaced. Copy the edited files to {self._pool.directory}, or "
+                f"discard them with {options}"
+            )
+        # A file that was installed by hand may differ once the caller has changed its original.
+        self._may_overwrite.update(target.server.name for target in targets)
 
     def require_all_servers_reached(self, consequence: str) -> None:
         """Raise DeployError if `inspect_machines` could not reach every server.

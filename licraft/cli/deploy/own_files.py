@@ -26,6 +26,8 @@ from licraft.provisioning.pool_directory import POOL_SECRET_FILE, ConfiguredServ
 from licraft.util.atomic_files import TEMPORARY_SUFFIX, write_atomically
 
 ASIDE_INFIX = ".before-"
+RECORD_PATTERN = ".installed-*.sha256"
+"""Matches the `InstallRecord` of any pool."""
 _ASIDE_TIME_FORMAT = "%Y%m%d-%H%M%S"
 _MAX_LISTED_FILES = 50
 _UNFINISHED = rf"(?:{re.escape(TEMPORARY_SUFFIX)})?"
@@ -87,7 +89,7 @@ class InstallRecord:
 
     def list_files(self) -> list[Path]:
         """Return the files that have a recorded content."""
-        return sorted(filter(self._has, {Path(line[66:]) for line in self._lines}))
+        return sorted(filter(self.has, {Path(line[66:]) for line in self._lines}))
 
     def write(self, files: dict[Path, bytes], mode: int) -> None:
         """Record and install files, and set aside any others that they would replace."""
@@ -96,9 +98,10 @@ class InstallRecord:
         for path, content in files.items():
             if read_file(path) != content:
                 path.parent.mkdir(parents=True, exist_ok=True)
-                write_file(path, content, mode, is_own=self._has(path))
+                write_file(path, content, mode, is_own=self.has(path))
 
-    def _has(self, path: Path) -> bool:
+    def has(self, path: Path) -> bool:
+        """Return whether a file exists, and has a recorded content."""
         content = read_file(path)
         return content is not None and format_record_line(path, content) in self._lines
 

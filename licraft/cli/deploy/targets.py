@@ -15,11 +15,11 @@ import time
 from abc import ABC, abstractmethod
 from base64 import b64decode, b64encode
 from codecs import BOM_UTF8
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime
 from enum import Enum
-from pathlib import Path, PurePosixPath
+from pathlib import Path, PurePath, PurePosixPath
 from shlex import quote
 
 from licraft.cli.common.terminal.messages import print_message
@@ -86,6 +86,8 @@ class DeployTarget(ABC):
     state: ProcessState
     changed_files: list[str]
     """The names of the files that are missing on the machine or have different contents there."""
+    edited_files: Sequence[PurePath] = ()
+    """The files on the machine that a deployment would replace, although none has written them."""
     needs_restart: bool
     """Whether a changed file takes effect only when the server starts."""
     installation: Installation | None = None
@@ -214,6 +216,7 @@ for unit in $units; do
 done
 for file in {installed}/*.yaml; do cat "$file" 2>/dev/null | emit "text:$file"; done
 sha256sum {files} 2>/dev/null | emit sums
+cat {installed}/{records} 2>/dev/null | emit records
 for file in {program} {source}/compose.yaml; do ls "$file" 2>/dev/null || :; done | emit has
 for engine in docker podman-compose; do command -v $engine || :; done | emit engines
 [ ! -e {source}/compose.yaml ] || {{ docker {running} || podman {running}; }} 2>/dev/null |
@@ -288,6 +291,7 @@ class InstalledTarget(DeployTarget):
             _INSPECT_SCRIPT.format(
                 own_unit=own_unit,
                 installed=_REMOTE_DIR,
+                records=own_files.RECORD_PATTERN,
                 files=" ".join(quote(str(path)) for path in (*inspected, *configs, *units)),
                 program=quote(program),
                 source=_COMPOSE_DIR,
@@ -326,6 +330,12 @@ class InstalledTarget(DeployTarget):
             at
             for at, data in self._files.items()
             if sums.get(str(at)) != hashlib.sha256(data).hexdigest()
+        ]
+        records = self._inspection["records"].splitlines()
+        self.edited_files = [
+            at
+            for at in self._differing
+            if str(at) in sums and f"{sums[str(at)]}  {at}" not in records
         ]
         marker_sum = hashlib.sha256(self._marker.encode()).hexdigest()
         self.has_current_marker = sums.get(str(self._marker_path)) == marker_sum

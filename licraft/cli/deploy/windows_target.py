@@ -58,7 +58,10 @@ class WindowsTarget(DeployTarget):
         files = {CONFIG_DIR / path.relative_to(directory): path.read_bytes() for path in sources}
         files[CONFIG] = server.config.read_bytes()
         self._files = files
-        self.changed_files = sorted(at.name for at, data in files.items() if read_file(at) != data)
+        self._record = InstallRecord(CONFIG_DIR, server)
+        differing = [at for at, data in files.items() if read_file(at) != data]
+        self.changed_files = sorted(at.name for at in differing)
+        self.edited_files = [at for at in differing if at.exists() and not self._record.has(at)]
         before = read_text(CONFIG) if CONFIG.exists() else ""
         self.needs_restart = has_startup_change(before, read_text(server.config), CONFIG_DIR)
         self._marker_path = CONFIG_DIR / format_marker_name(server.settings)
@@ -71,7 +74,7 @@ class WindowsTarget(DeployTarget):
         try:
             if starts:
                 stop_service()
-            InstallRecord(CONFIG_DIR, self.server).write(self._files, _INHERITED)
+            self._record.write(self._files, _INHERITED)
             if starts:
                 services.start_service(SERVICE_NAME)
             elif action is DeployAction.RELOAD:

@@ -333,7 +333,7 @@ def _set_up(layout: Layout, options: _Options) -> None:
         )
     service.is_fresh = bool(options.restore) or not layout.has_pool
     remaining = []
-    if isinstance(service, SystemService) and not service.is_fresh:
+    if not service.is_fresh:
         remaining += installed_changes.adopt_edited_files(layout)
     if layout.has_pool or _adopt_existing_pool(layout, options):
         summary.assume_handed_over(layout.pool)

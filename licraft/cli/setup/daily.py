@@ -80,11 +80,12 @@ def renew_if_due(layout: Layout, advice: list[str]) -> None:
     record.renewing = True
     record.save(directory)
     keeps = is_installed(layout)
+    own = [record.server] if keeps else []  # Its usable edits have been adopted.
     with keep_permissions(read_own_server(directory), advice) if keeps else nullcontext():
         if is_due:
-            run_command(renew, "--dir", directory)
+            run_command(renew, "--dir", directory, *(f"--overwrite={name}" for name in own))
         else:
-            Deployment(ManagedPool(directory, None)).run()
+            Deployment(ManagedPool(directory, None), overwrite=own).run()
     record.renewing = False
     record.save(directory)
 

@@ -126,7 +126,7 @@ def keep_directory_mode(layout: Layout, advice: list[str]) -> Iterator[None]:
     """
     directory = SYSTEM_CONFIG_DIR
     old = directory.stat() if is_installed(layout) else None
-    has_record = any(directory.glob(".installed-*"))
+    has_record = any(directory.glob(own_files.RECORD_PATTERN))
     yield
     if old is None or old.st_mode & stat.S_IWOTH:
         return

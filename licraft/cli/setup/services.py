@@ -161,7 +161,9 @@ class Service(ABC):
         record.save(self._layout.pool)
 
     def _deploy(self, *, restart: bool = False, upgrade: bool = False) -> None:
-        deployment = Deployment(ManagedPool(self._layout.pool, None), upgrade=upgrade)
+        own = [read_own_server(self._layout.pool).name]  # Setup has adopted its usable edits.
+        pool = ManagedPool(self._layout.pool, None)
+        deployment = Deployment(pool, upgrade=upgrade, overwrite=own)
         deployment.check_start = lambda _: raise_logged_problem(self._layout, self._read_log())
         deployment.checks_cpu = False  # Setup has done that.
         self._started_s = time.time()

@@ -372,7 +372,10 @@ def uninstall_stopped_server_and_restore(office):
     foreign = add_foreign_files(*places)
     with (root / "config/server.yaml").open("a") as config:
         config.write("# edited")
-    assert "kept the earlier server.yaml" in office.setup("--yes")
+    assert "copied your changes" in " ".join(office.setup("--yes").split())
+    next(root.glob("pool/alpha.yaml.before-*")).unlink()
+    with (root / "config/server.yaml").open("a") as config:
+        config.write("# edited")
     (office.machine.home / "policy.txt").write_text("{number: 1, groups: {designers: [ann]}}")
     office.licraft("policy", "install", "policy.txt")
     office.machine.run("net", "stop", "licraft")

@@ -9,7 +9,7 @@ from licraft.cli.deploy.targets import DeployAction, InstalledTarget
 from licraft.provisioning.pool_directory import read_servers
 from licraft.provisioning.pool_files import PlannedPool, plan_local_servers, write_new_pool_files
 
-INSPECTED = ["sums", "unit:licraft", "unit:licraft-alpha", "container", "docker"]
+INSPECTED = ["sums", "records", "unit:licraft", "unit:licraft-alpha", "container", "docker"]
 
 
 class RecordingShell:
