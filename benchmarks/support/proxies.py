@@ -5,8 +5,8 @@ The proxy shares the clients' core, so the servers keep theirs.
 """
 
 import os
-import socket
 import re
+import socket
 import tempfile
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
