@@ -13,7 +13,7 @@ from licraft.api.http.response import Response
 from licraft.api.roles import ExtraAllowedRoles
 from licraft.core.command_outcomes import DenialCode
 from licraft.schema.administrators import ADMINISTERS, Me
-from licraft.schema.problems import FINGERPRINT_PREFIX, TOKEN_UNKNOWN, Problem
+from licraft.schema.problems import FINGERPRINT_PREFIX, SEND_TOKEN, TOKEN_UNKNOWN, Problem
 from licraft.server.admin.changes.administrators import AccessSettings
 from licraft.server.consensus.admin_identity import AdminRequester
 
@@ -187,7 +187,7 @@ class AccessControl:
         known = [digest[:8] for digest in (*map(_token_sha256, shared), *self._administrators)]
         known += [f"{zlib.crc32(header.partition(b' ')[2]):08x}" for header in shared]
         if _matches_any_header(fingerprint, tuple(each.encode() for each in known)):
-            return _build_not_authorized_error(401, "send the access token itself")
+            return _build_not_authorized_error(401, SEND_TOKEN)
         detail = (
             "the given access token is not one of this pool's, so it was not sent: name the "
             "token's server, or remove the token (LICRAFT_TOKEN) to use the connection file"

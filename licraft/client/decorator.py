@@ -6,7 +6,7 @@ import functools
 import inspect
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, AbstractContextManager
-from typing import Any, Protocol, TypeVar
+from typing import Protocol, TypeVar
 
 from licraft.client.typing_compat import P
 from licraft.errors import InvalidRequest
@@ -55,7 +55,6 @@ def with_seat(
 ) -> Callable[[Callable[P, T]], Callable[P, T]]:
     """Return a decorator that checks out seats for each call of a regular function."""
     _reject_missing_feature_name(feature)
-    newer = given_arguments(options=options, alternatives=alternatives)
 
     def decorate(function: Callable[P, T]) -> Callable[P, T]:
         _reject_generator(function)
@@ -64,7 +63,9 @@ def with_seat(
 
         @functools.wraps(function)
         def called(*args: P.args, **kwargs: P.kwargs) -> T:
-            with client.checkout(feature, count, wait, version, **newer):
+            with client.checkout(
+                feature, count, wait, version, options=options, alternatives=alternatives
+            ):
                 return function(*args, **kwargs)
 
         return called
@@ -83,7 +84,6 @@ def with_async_seat(
 ) -> Callable[[Callable[P, Awaitable[T]]], Callable[P, Awaitable[T]]]:
     """Return a decorator that checks out seats for each call of a coroutine function."""
     _reject_missing_feature_name(feature)
-    newer = given_arguments(options=options, alternatives=alternatives)
 
     def decorate(function: Callable[P, Awaitable[T]]) -> Callable[P, Awaitable[T]]:
         _reject_generator(function)
@@ -93,17 +93,14 @@ def with_async_seat(
 
         @functools.wraps(function)
         async def called(*args: P.args, **kwargs: P.kwargs) -> T:
-            async with client.checkout(feature, count, wait, version, **newer):
+            async with client.checkout(
+                feature, count, wait, version, options=options, alternatives=alternatives
+            ):
                 return await function(*args, **kwargs)
 
         return called
 
     return decorate
-
-
-def given_arguments(**arguments: object) -> dict[str, Any]:
-    """Return the keyword arguments that are set: a subclass's `checkout` may predate the others."""
-    return {name: value for name, value in arguments.items() if value is not None}
 
 
 def _reject_missing_feature_name(feature: object) -> None:

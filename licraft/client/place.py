@@ -74,7 +74,7 @@ async def _poll_queue_position(
                 with only_at(site=False):
                     found = [await _fetch_queue_position(pool, wait, f) for f in wait.features]
         except LicraftError:
-            continue  # No server responded, or it runs version 0.1, which has no queue endpoint.
+            continue  # No server responded.
         queued = [each for each in found if each[0]]
         if not queued:
             continue

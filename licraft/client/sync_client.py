@@ -334,7 +334,7 @@ class Client(OfflineMethods):
 
         No seats are held while the request waits. The result maps each feature to its seat. The
         other arguments and the errors are the same as for `checkout`; seat callbacks are called for
-        each seat. Raises Denied if the servers are too old to support multi-feature checkouts.
+        each seat.
 
         This machine's local licenses and offline seats are used first, and the pool grants the
         rest. The request waits for one missing feature at a time, and `on_waiting` receives its

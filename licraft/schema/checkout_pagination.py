@@ -36,8 +36,8 @@ class PageQuery:
 class CheckoutPager:
     """Paginator that collects the checkouts of all `features`, or of a single `feature`.
 
-    Servers older than state version 3 do not support pagination. If such a server has more
-    checkouts than fit in one response, they are requested one feature at a time.
+    A page cannot be continued if all its checkouts were granted at the same time. They are then
+    requested one feature at a time.
     """
 
     def __init__(self, features: Sequence[FeatureView], feature: str | None = None) -> None:
@@ -81,8 +81,7 @@ class CheckoutPager:
         """Return the requests for the checkouts that are missing from a truncated page."""
         start = page.next if isinstance(page.next, str) else None
         if query.server is None:
-            # Continue one server at a time, so that an old server does not break pagination for the
-            # others.
+            # Continue one server at a time, so that such a page at one does not affect the others.
             servers = [server for server, time in page.as_of.items() if time is not None]
             return [
                 PageQuery(query.feature, server, PAGE_SIZE if start else 0, start)

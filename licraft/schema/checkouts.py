@@ -88,7 +88,6 @@ class ClientInfo(Struct, forbid_unknown_fields=True, frozen=True, gc=False):
     """The application's process id."""
     app: ShortText = ""
     """The application's name."""
-    # Servers before version 0.2 reject a request that has either of these fields.
     project: ShortText | UnsetType = UNSET
     """The project for which the seats are used."""
     display: ShortText | UnsetType = UNSET
@@ -112,7 +111,6 @@ class CheckoutRequest(Struct, forbid_unknown_fields=True, gc=False):
     """An idempotency key: a retry on the same server returns the same seats."""
     client: ClientInfo | None = None
     """The client that makes the request."""
-    # Servers before version 0.2 reject a request that has any of these fields.
     waited: Waited | UnsetType = UNSET
     """The seconds already waited on any server; they count in the queue if the pool saw the wait.
     """
@@ -120,7 +118,6 @@ class CheckoutRequest(Struct, forbid_unknown_fields=True, gc=False):
     """The token of a checkout that ends when this one is granted."""
     booking: JobName | UnsetType = UNSET
     """The job whose booked seats should be used."""
-    # Servers before state version 4 reject these fields.
     options: RequiredOptions | UnsetType = UNSET
     """The options that the license code must have, each as NAME=VALUE."""
     retry: bool | UnsetType = UNSET
@@ -173,7 +170,6 @@ class HeartbeatRequest(Struct, forbid_unknown_fields=True, gc=False):
     """
     nonce: ShortText | UnsetType | None = UNSET
     """A random string that the server signs to prove that it is licensed."""
-    # Servers before version 0.2 reject this field. See `Authorization.idle_after`.
     idle: Annotated[list[Annotated[float, Meta(ge=0)]], Meta(max_length=MAX_TOKENS)] | UnsetType = (
         UNSET
     )
@@ -187,7 +183,6 @@ class CheckinRequest(Struct, forbid_unknown_fields=True, gc=False):
 
     tokens: Annotated[list[Token], Meta(max_length=MAX_TOKENS)]
     """The tokens of the checkouts to check in."""
-    # Servers before version 1.2 reject a request that has any of these fields.
     keep: Annotated[list[Token], Meta(max_length=MAX_FEATURES)] | UnsetType = UNSET
     """The tokens that a checkout request has received. If another server has also granted that
     request, the pool ends the duplicate in the background.
@@ -243,7 +238,7 @@ class Authorization(Struct):
     paid: FeatureCount | UnsetType = UNSET
     """The units that the seats cost; for a leveled product, their part of the group's charge."""
     grace: float | UnsetType = UNSET
-    """The pool's default for `licraft exec --grace`, in seconds; omitted by earlier releases."""
+    """The pool's default for `licraft exec --grace`, in seconds."""
 
 
 class CheckoutsAnswer(Struct):
@@ -308,7 +303,7 @@ class HeartbeatAnswer(Struct, omit_defaults=True):
     that it can prove. It may be omitted if there are none.
     """
     grace: float | UnsetType = UNSET
-    """The pool's default for `licraft exec --grace`, in seconds; omitted by earlier releases."""
+    """The pool's default for `licraft exec --grace`, in seconds."""
 
 
 class CheckinAnswer(Struct):

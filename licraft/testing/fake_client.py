@@ -25,7 +25,6 @@ from licraft.client import (
     Seats,
 )
 from licraft.client.argument_validation import SeatCallbacks, collect_callbacks
-from licraft.client.checkouts.alternatives import choose_denial
 from licraft.client.checkouts.checkout_requests import (
     build_multi_feature_request,
     build_single_feature_request,
@@ -34,7 +33,6 @@ from licraft.client.checkouts.checkout_requests import (
 )
 from licraft.client.checkouts.seats import HeldCheckout
 from licraft.client.client_info import build_client_info
-from licraft.client.decorator import given_arguments
 from licraft.client.default_client import seat as default_seat
 from licraft.client.loop_thread import Undo, Work
 from licraft.client.place import OnWaiting
@@ -42,7 +40,7 @@ from licraft.client.proofs.license_terms import encode_options
 from licraft.schema.checkouts import Authorization, CheckoutRequest
 from licraft.schema.servers import ServerList
 from licraft.testing.clock import ManualClock
-from licraft.testing.fake_license import FakeGrant, FakeLicense, make_no_seats_error
+from licraft.testing.fake_license import FakeGrant, FakeLicense, choose_denial, make_no_seats_error
 from licraft.testing.price_codes import PriceCode
 
 T = TypeVar("T")
@@ -191,9 +189,6 @@ class FakeClient(Client):
         **options: Any,
     ) -> Seat:
         """Check out a shared seat like `licraft.client.seat`, without `vendor_key` or `license`."""
-        if len(wish) > 4 and not isinstance(wish[4], int | float):
-            # Earlier releases take the arguments of `checkout`, which has `id` before `grace`.
-            return self.checkout(feature, *wish, **{**options, "shared": True})
         given = _SEAT_SIGNATURE.bind(feature, *wish).arguments
         given.pop("vendor_key", None)
         given.pop("license", None)
@@ -222,7 +217,8 @@ class FakeClient(Client):
         """Check out seats of several features, all or nothing, like `Client.checkout_all`."""
         build_multi_feature_request(features, wait, version, id, self._info)
         called: Any = collect_callbacks(on_lost, on_suspended, on_resumed, on_asked, on_ending)
-        called = {**called, **given_arguments(options=options)}
+        if options is not None:
+            called = {**called, "options": options}
         taken: list[Seat] = []
         try:
             for feature, count in features.items():

@@ -4,18 +4,40 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from typing import TypeVar
 
-from licraft.client.checkouts.alternatives import choose_denial
+from licraft.client.checkouts.checkout_requests import TEMPORARY_DENIALS
 from licraft.client.proofs.license_terms import RequiredTerms, utc_now
 from licraft.core.leveling import group_charge, make_member, seats_left_in_table
 from licraft.core.prices import Price, ProductClaim, rank_payment
 from licraft.core.product_version import covers_version, version_coverage_sort_key
-from licraft.errors import Denied, InvalidRequest, NoSeatsAvailable, NotLicensed, UnknownFeature
+from licraft.errors import (
+    Denied,
+    InvalidRequest,
+    LicraftError,
+    NoSeatsAvailable,
+    NotLicensed,
+    UnknownFeature,
+)
 from licraft.schema.checkouts import ClientInfo, FeatureCount
 from licraft.schema.problems import PRODUCT_CAP
 from licraft.testing.price_codes import PriceCode, parse_price
 from licraft.util.plurals import format_count
 from licraft.util.user_host_matching import is_same_host, is_same_user
+
+_ErrorT = TypeVar("_ErrorT", bound=LicraftError)
+
+
+def choose_denial(denials: Sequence[_ErrorT]) -> _ErrorT:
+    """Return the denial to report for features that were all denied, in order of preference."""
+    return min(
+        denials,
+        key=lambda each: (
+            not isinstance(each, InvalidRequest),
+            not isinstance(each, TEMPORARY_DENIALS),
+            isinstance(each, UnknownFeature),
+        ),
+    )
 
 
 @dataclass(frozen=True)

@@ -18,8 +18,7 @@ from licraft.cli.common.views.held_seat_messages import print_release_request, w
 from licraft.cli.exec.supervisor import FALLBACK_GRACE_S, WATCHED_SIGNALS
 from licraft.client import AsyncClient, Client, Seat, Seats
 from licraft.client.argument_validation import SeatCallbacks
-from licraft.client.checkouts.checkout_requests import build_single_feature_request, rejects_field
-from licraft.client.checkouts.checkout_state import is_unknown_field_error
+from licraft.client.checkouts.checkout_requests import build_single_feature_request
 from licraft.client.checkouts.seats import HeldCheckout
 from licraft.client.network.answers import classify_response
 from licraft.client.network.transport import ReceivedResponse
@@ -79,8 +78,6 @@ def parse_non_retryable_error(
     refusal = classify_response(response, Authorization) if reply.status else None
     if not isinstance(refusal, ClientError):
         return None
-    if is_unknown_field_error(refusal) or rejects_field(refusal, "alternatives"):
-        return None  # The client retries an older server without the unsupported field.
     if isinstance(refusal, Denied):
         if refusal.use_parent:
             return None  # The client continues at the parent pool, if that is listed.

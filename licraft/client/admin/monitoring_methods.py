@@ -10,7 +10,6 @@ from collections.abc import (
     Mapping,
 )
 from contextlib import suppress
-from functools import partial
 
 from licraft.client.admin.base import (
     AsyncMethodsBase,
@@ -21,7 +20,7 @@ from licraft.client.admin.base import (
     with_query,
 )
 from licraft.client.proofs.license_terms import encode_options
-from licraft.errors import ClientError, InvalidRequest
+from licraft.errors import ClientError
 from licraft.schema.audit import AuditView
 from licraft.schema.checkout_dry_run import Check
 from licraft.schema.events import EventList, PoolEvent
@@ -79,8 +78,7 @@ class AsyncMonitoringMethods(AsyncMethodsBase):
         info = self.info
         if display is None and host in (None, info.host):
             display = info.display or None
-        path = partial(
-            with_query,
+        path = with_query(
             build_path("features", feature, "check"),
             count=str(count),
             version=version,
@@ -88,19 +86,11 @@ class AsyncMonitoringMethods(AsyncMethodsBase):
             user=info.user if user is None else user,
             host=info.host if host is None else host,
             project=info.project or None,
+            app=info.app or None,
+            display=display or None,
+            id=self._explicit_client_id,
         )
-        newer = {
-            "app": info.app or None,
-            "display": display or None,
-            "id": self._explicit_client_id,
-        }
-        try:
-            return await self._send_request("GET", path(**newer), Check)
-        except InvalidRequest as error:
-            if error.field not in newer:
-                raise
-        # Older servers reject these three parameters.
-        return await self._send_request("GET", path(), Check)
+        return await self._send_request("GET", path, Check)
 
     async def denials(self, feature: str | None = None, user: str | None = None) -> list[PoolEvent]:
         """List the checkout requests that the pool recently denied, newest first.

@@ -24,9 +24,6 @@ and firewalls close connections that are idle for a minute. The request reports 
 already waited, which preserves its queue position, even on another server or after a server
 restart. It leaves a silent server when the pool has marked that as down (see `server_watch`).
 
-Alternatives. A request may name further features, and the server grants the first that is
-available. A server of an earlier release is asked for one after another (see `alternatives`).
-
 Load balancers. At a URL that is not known to be direct (see `servers`), a request that failed is
 repeated a few times after the other URLs have been tried, and a silent one is hedged (see
 `checkout_hedging`).
@@ -92,7 +89,6 @@ from licraft.client.tasks import end, wait_for_any_task
 from licraft.errors import (
     Denied,
     LicraftError,
-    NotLicensed,
     PoolUnavailable,
 )
 from licraft.schema.checkouts import (
@@ -241,7 +237,7 @@ class CheckoutRequester:
             checkouts = await self._try_servers_until_granted(run)
             server = pending.server(checkouts[0].url)
             server.account_for_seats()
-            run.kept_id = server.build_request().id
+            run.kept_id = server.assigned_request.id
             is_from_site = checkouts[0].url in self._server_selector.site_urls
             if pending.referral.denial and not is_from_site and request.id in self._used_ids:
                 self._used_ids[request.id] = checkouts[0], pending.referral.denial
@@ -380,13 +376,9 @@ class CheckoutRequester:
                         continue
                     return None
                 if not isinstance(granted, LicraftError):
-                    try:
-                        return await self._accept_grant(
-                            pending, url, extract_checkouts(granted), outcome.sent_at
-                        )
-                    except NotLicensed as denial:
-                        pending.skip_feature(url, denial)
-                        continue
+                    return await self._accept_grant(
+                        pending, url, extract_checkouts(granted), outcome.sent_at
+                    )
                 server.account_for_seats()
                 if isinstance(granted, Denied) and granted.use_parent:
                     selector.update_server_list(extract_server_list(outcome), url)
@@ -395,7 +387,6 @@ class CheckoutRequester:
                     url,
                     granted,
                     is_slice_over=asyncio.get_running_loop().time() >= attempt.slice_end_s,
-                    is_balanced=selector.is_indirect(url),
                     may_list_parent=selector.may_list_parent,
                 ):
                     return None
@@ -458,7 +449,7 @@ class CheckoutRequester:
         the TTL. After such a wait, the seats are renewed before they are returned.
         """
         server = pending.server(url)
-        request = server.build_request()
+        request = server.assigned_request
         verifier = self._verifier
         required = required_terms(pending.request)
         if verifier:
@@ -478,16 +469,6 @@ class CheckoutRequester:
             failure = RetryableFailure(url, "granted seats that do not match the request")
             self._reject_grant(pending, granted, failure)
             return None
-        try:
-            for each in granted:
-                required.check_options(each.feature, each.options or {})
-        except NotLicensed as denial:
-            denial.feature = each.feature
-            denial.count = each.count
-            denial.server = url
-            self._checkout_manager.check_in_in_background([each.token for each in granted], url)
-            server.account_for_seats()
-            raise
         current = granted
         if self._clock() - sent_at > min(each.heartbeat for each in granted):
             # The TTL is measured from when the request was sent, and waiting has used up much of
@@ -578,11 +559,9 @@ class CheckoutRequester:
         def post(
             wait_s: float, is_retry: bool
         ) -> Coroutine[Any, Any, ReceivedResponse | NoResponse]:
-            waited = pending.reported_wait_s(url)
+            waited = pending.reported_wait_s()
             retry = is_retry or UNSET
-            sent_request = replace(server.build_request(), waited=waited, retry=retry)
-            if server.rotation:
-                wait_s = min(wait_s, server.rotation.wait_s)
+            sent_request = replace(server.assigned_request, waited=waited, retry=retry)
             prefer = ""
             if (
                 wait_s

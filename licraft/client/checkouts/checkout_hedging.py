@@ -24,7 +24,7 @@ from typing import Any, Protocol
 import msgspec
 from msgspec import Struct
 
-from licraft.client.checkouts.checkout_requests import TEMPORARY_DENIALS, rejects_field
+from licraft.client.checkouts.checkout_requests import TEMPORARY_DENIALS, is_retry_refused
 from licraft.client.network.answers import SUPERSEDED, RetryableFailure, classify_response
 from licraft.client.network.hedging import HANG_S
 from licraft.client.network.servers import MAX_REPEATS, ServerSelector
@@ -197,12 +197,8 @@ class HedgedCheckout:
                 self._due_s = self._loop.time() + self._read_timeout_s
             self._denied = sent
             return False
-        if (
-            isinstance(response, LicraftError)
-            and sent.is_retry
-            and rejects_field(response, "retry")
-        ):
-            # An older server cannot take over a queue position, so the request would wait twice.
+        if sent.is_retry and is_retry_refused(response):
+            # An unmarked request cannot take over a queue position, so it would wait twice.
             if not self._denied and not (self._open and self._progress.remaining_wait_s()):
                 if not self._has_repeated:
                     self._progress.separate(self._url)
@@ -237,7 +233,7 @@ class HedgedCheckout:
     async def _fetch_server_list(self) -> None:
         """Find out whether the URL is direct, which makes retries unnecessary.
 
-        Servers of every release send their list in response to a heartbeat without tokens.
+        A server sends its list in response to a heartbeat without tokens.
         """
         body = msgspec.json.encode(HeartbeatRequest(tokens=[]))
         outcome = await self._transport.request(

@@ -10,7 +10,7 @@ import msgspec
 
 from licraft.client.checkouts.seats import MAX_TTL_S
 from licraft.client.proofs.license_terms import RequiredTerms
-from licraft.errors import InvalidRequest, LicraftError, LimitReached, NoSeatsAvailable
+from licraft.errors import InvalidRequest, LimitReached, NoSeatsAvailable
 from licraft.schema.checkouts import (
     Authorization,
     CheckoutRequest,
@@ -138,9 +138,12 @@ def required_terms(request: Wish) -> RequiredTerms:
     return RequiredTerms(request.version, request.options or ())
 
 
-def rejects_field(error: LicraftError, name: str) -> bool:
-    """Return whether `error` means that an older server does not know the request field `name`."""
-    return isinstance(error, InvalidRequest) and f"`{name}`" in str(error)
+def is_retry_refused(response: object) -> bool:
+    """Return whether a `retry` was refused, because the checkout with its ID has already ended.
+
+    The application may have reused the ID, so the request is then repeated without the mark.
+    """
+    return isinstance(response, InvalidRequest) and response.field == "retry"
 
 
 def response_type_for(request: Wish) -> type[Authorization] | type[CheckoutsAnswer]:

@@ -40,13 +40,10 @@ from uuid import uuid4
 from msgspec import UNSET, Struct, UnsetType
 from msgspec.structs import replace
 
-from licraft.client.checkouts.alternatives import FeatureRotation
 from licraft.client.checkouts.checkout_hedging import WATCH_S
 from licraft.client.checkouts.checkout_requests import (
     TEMPORARY_DENIALS,
     Wish,
-    acceptable_seat_counts,
-    rejects_field,
 )
 from licraft.client.checkouts.server_watch import PERIOD_S, find_period_s
 from licraft.client.network.answers import RetryableFailure, build_unavailable_error
@@ -57,7 +54,6 @@ from licraft.errors import (
     LicraftError,
     NoSeatsAvailable,
     NotAuthorized,
-    NotLicensed,
     NotProved,
 )
 from licraft.schema.checkouts import CheckoutRequest
@@ -66,11 +62,8 @@ from licraft.schema.fields import SLICE_S
 QUEUED_S = 2.0
 """A request that fails after this long was probably in the queue, and must return there at once."""
 TELL_WAITED_S = 1.0
-"""Omit `waited` from a request that has waited less than this, because older servers reject it."""
-_UNSUPPORTED_CODE = "not_found"
-_FINAL_CODES = (NOT_PROVED, _UNSUPPORTED_CODE, "not_authorized")
-_NEWER_FIELDS = ("waited", "booking", "instead_of", "project", "display")
-"""Request fields that the oldest servers reject."""
+"""A request that has waited less than this omits `waited`, and joins the end of the queue."""
+_FINAL_CODES = (NOT_PROVED, "not_authorized")
 
 
 class ServerPhase(Enum):
@@ -100,10 +93,6 @@ class ServerProgress(Struct):
     """Whether the current round has tried it."""
     repeats: int = 0
     """How often a failed request was repeated, in case this is a load balancer."""
-    is_older: bool = False
-    """Whether it rejects `_NEWER_FIELDS`."""
-    rotation: FeatureRotation | None = None
-    """The feature to request next, if it rejects `alternatives`."""
 
     @property
     def is_bound(self) -> bool:
@@ -116,13 +105,11 @@ class ServerProgress(Struct):
         """Whether the current round must not start an attempt here."""
         return self.is_tried or self.phase in (ServerPhase.SILENT, ServerPhase.RENEWING)
 
-    def build_request(self) -> Wish:
-        """Return the request without the fields that this server has rejected."""
-        request = self.request
-        assert request is not None
-        if self.rotation:
-            request = replace(request, feature=self.rotation.feature, alternatives=UNSET)
-        return _strip_newer_fields(request) if self.is_older else request
+    @property
+    def assigned_request(self) -> Wish:
+        """The request for this server, once an attempt has begun."""
+        assert self.request is not None
+        return self.request
 
     def record_outcome(self) -> None:
         """Note that a request has ended. It counts as granted until its outcome says otherwise."""
@@ -228,7 +215,7 @@ class PendingCheckout:
     def list_unconfirmed(self) -> dict[str, Wish]:
         """Return the requests that may have been granted unnoticed, by URL."""
         servers = self._servers.items()
-        return {url: server.build_request() for url, server in servers if server.may_hold_seats}
+        return {url: server.assigned_request for url, server in servers if server.may_hold_seats}
 
     def list_orphans(self, kept_id: str | None) -> dict[str, Wish]:
         """Return those of `list_unconfirmed` whose seats may be checked in (invariant 5)."""
@@ -271,10 +258,10 @@ class PendingCheckout:
         """Return whether the application has waited too long for a request to be repeated."""
         return self._now() - self._began_s >= self.request.wait + self._read_timeout_s
 
-    def reported_wait_s(self, url: str) -> float | UnsetType:
-        """Return the `waited` field for `url`, which preserves the request's queue position."""
+    def reported_wait_s(self) -> float | UnsetType:
+        """Return the `waited` field, which preserves the request's queue position."""
         waited_s = round(self._now() - self._began_s, 3)
-        return UNSET if waited_s < TELL_WAITED_S or self.server(url).is_older else waited_s
+        return UNSET if waited_s < TELL_WAITED_S else waited_s
 
     # -- request IDs --------------------------------------------------------------------------
 
@@ -317,12 +304,12 @@ class PendingCheckout:
 
     def may_be_executed(self, url: str) -> bool:
         """Return whether any server may have executed the request that `url` gets."""
-        id = self.server(url).build_request().id
+        id = self.server(url).assigned_request.id
         return id in self._retried_ids or (self._is_id_reused and id == self.request.id)
 
     def mark_maybe_executed(self, url: str) -> None:
         """Record that the request to `url` may have been executed."""
-        self._retried_ids.add(self.server(url).build_request().id)
+        self._retried_ids.add(self.server(url).assigned_request.id)
 
     def separate(self, url: str) -> None:
         """Give `url` an ID of its own, so that another server's grant can be checked in."""
@@ -331,7 +318,7 @@ class PendingCheckout:
 
     def hand_over(self, url: str) -> None:
         """Let the next server continue the request to `url`, whose outcome is unknown."""
-        sent = self.server(url).build_request()
+        sent = self.server(url).assigned_request
         self._successor_of = replace(self.request, id=sent.id, nonce=sent.nonce)
         self.mark_maybe_executed(url)
 
@@ -407,7 +394,6 @@ class PendingCheckout:
         denial: LicraftError,
         *,
         is_slice_over: bool,
-        is_balanced: bool,
         may_list_parent: bool,
     ) -> bool:
         """Return whether to retry at `url` (True) or move on (False). Raise a final denial.
@@ -415,44 +401,21 @@ class PendingCheckout:
         `is_slice_over` says that the request has waited in the queue for as long as it asked to.
         """
         server = self.server(url)
-        if self._drop_rejected_field(server, denial):
-            return True
         if isinstance(denial, Denied):
-            if denial.code == _UNSUPPORTED_CODE:
-                self.record_failure(_describe_missing_endpoint(url, self.request))
+            if denial.code == "not_found":
+                detail = "is not a license server: it has no checkout endpoint"
+                self.record_failure(RetryableFailure(url, detail))
                 return False
             if isinstance(self.request, CheckoutRequest):
                 denial.feature = self.request.feature
                 denial.count = self.request.count
         if (should_retry := self._follow_referral(url, denial, may_list_parent)) is not None:
             return should_retry
-        if server.rotation:
-            server.rotation.advance(denial, self.remaining_wait_s())
-            return True
         if isinstance(denial, TEMPORARY_DENIALS) and is_slice_over and self.remaining_wait_s() > 0:
             server.repeats = 0
             self.watch_period_s = find_period_s(denial.waiting or 0)
-            if is_balanced:  # The next slice may reach a newer server.
-                server.is_older = False
             return True
         raise denial
-
-    def _drop_rejected_field(self, server: ServerProgress, denial: LicraftError) -> bool:
-        """Return whether an older server has rejected a field, which it will not get again."""
-        request = server.build_request()
-        if is_unknown_field_error(denial) and not server.is_older:
-            server.is_older = True
-        elif rejects_field(denial, "options") and server.request and server.request.options:
-            server.request.options = UNSET  # The options of the grant are still checked.
-        elif (
-            isinstance(request, CheckoutRequest)
-            and request.alternatives
-            and rejects_field(denial, "alternatives")
-        ):
-            server.rotation = FeatureRotation(list(acceptable_seat_counts(request)))
-        else:
-            return False
-        return True
 
     def _follow_referral(
         self, url: str, denial: LicraftError, may_list_parent: bool
@@ -484,42 +447,6 @@ class PendingCheckout:
         is_temporary = isinstance(denial, NoSeatsAvailable) or bool(denial and denial.opens)
         return self.referral.was_received and is_temporary and self.remaining_wait_s() > 0
 
-    def skip_feature(self, url: str, denial: NotLicensed) -> None:
-        """Try the next alternative, after `url` granted seats without the required options.
-
-        Raise `denial` if there is no alternative.
-        """
-        if (rotation := self.server(url).rotation) is None:
-            raise denial
-        rotation.advance(denial, self.remaining_wait_s())
-        self.replace_id(url)
-
-
-def is_unknown_field_error(error: LicraftError) -> bool:
-    """Return whether `error` means that an older server rejected one of `_NEWER_FIELDS`."""
-    return any(rejects_field(error, name) for name in _NEWER_FIELDS)
-
-
-def _strip_newer_fields(request: Wish) -> Wish:
-    """Return a copy of the request without the fields that older servers reject."""
-    client = request.client and replace(request.client, project=UNSET, display=UNSET)
-    if isinstance(request, CheckoutRequest):
-        request = replace(request, instead_of=UNSET)
-    return replace(request, booking=UNSET, client=client)
-
-
-def _describe_missing_endpoint(url: str, request: Wish) -> RetryableFailure:
-    """Describe why a server has no endpoint (`not_found`) for a checkout request.
-
-    If the request was for several features, the server runs an older release. If it was for one
-    feature, which every release supports, the server is not a license server.
-    """
-    if isinstance(request, CheckoutRequest):
-        return RetryableFailure(url, "is not a license server: it has no checkout endpoint")
-    return RetryableFailure(
-        url, "runs an older release, which checks out one feature at a time", _UNSUPPORTED_CODE
-    )
-
 
 def build_checkout_error(refusals: list[RetryableFailure], referral: Denied | None) -> LicraftError:
     """Build the error to raise when no server granted a checkout.
@@ -535,8 +462,4 @@ def build_checkout_error(refusals: list[RetryableFailure], referral: Denied | No
         if failures := "; ".join(f"{each.url}: {each.detail}" for each in refusals):
             denial.args = (f"{referral}; the parent pool is unavailable ({failures})",)
         return denial
-    if refusals and all(refusal.code == _UNSUPPORTED_CODE for refusal in refusals):
-        return Denied(
-            f"{refusals[0].url} {refusals[0].detail}: check them out one by one", _UNSUPPORTED_CODE
-        )
     return build_unavailable_error(refusals)

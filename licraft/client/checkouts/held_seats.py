@@ -439,9 +439,8 @@ class CheckoutManager:
                 await wait_for_any_task(tasks, TURN_S)
             granted = await tasks[0]
             if not checkout.needs_no_server:
-                await self._check_in_expired_checkout(
-                    checkout
-                )  # Older servers do not end the old checkout themselves.
+                # The new seats may be from another pool, which cannot end the old checkout.
+                await self._check_in_expired_checkout(checkout)
             new = granted
         except LicraftError as error:
             self._reacquire_tasks.pop(checkout, None)

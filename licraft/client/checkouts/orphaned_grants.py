@@ -1,9 +1,9 @@
 """Ending the seats that a server may have granted to a request that the client abandoned.
 
 After a successful checkout, the client reports its tokens to the pool, which finds and ends any
-duplicate (see `licraft.server.checkout.ending.duplicates`). That needs servers of version 1.2. A
-request with another ID than the application's checkout is therefore also repeated, to learn its
-token and check that in, which works with every release and after a failed checkout.
+duplicate (see `licraft.server.checkout.ending.duplicates`). A request with another ID than the
+application's checkout is also repeated, to learn its token and check that in, which works after a
+failed checkout too.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from msgspec.structs import replace
 from licraft.client.checkouts.checkout_requests import (
     Wish,
     extract_checkouts,
-    rejects_field,
+    is_retry_refused,
     response_type_for,
 )
 from licraft.client.checkouts.held_seats import CheckoutManager
@@ -69,10 +69,7 @@ class OrphanedGrants:
         self._read_timeout_s = read_timeout_s
 
     async def report(self, kept: list[HeldCheckout], abandoned_ids: list[str]) -> None:
-        """Have the pool end all grants for one request except those `kept`.
-
-        The request checks in no token, so it is harmless at a server that does not know its fields.
-        """
+        """Have the pool end all grants for one request except those `kept`."""
         if any(each.is_repeatable for each in kept):
             return  # After a crash, the next process may repeat the request and get the duplicate.
         for _ in range(_REPORT_ATTEMPTS):
@@ -163,6 +160,6 @@ class OrphanedGrants:
             retry = replace(sent_request, retry=True)
             outcome = await self._post(url, retry, 0.0, SingleServerLatch())
             response = classify_response(outcome, response_type_for(sent_request))
-            if not (isinstance(response, LicraftError) and rejects_field(response, "retry")):
+            if not is_retry_refused(response):
                 return outcome
         return await self._post(url, sent_request, 0.0, SingleServerLatch())

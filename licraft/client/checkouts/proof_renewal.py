@@ -1,8 +1,8 @@
 """Enforcement of a license code's last day on seats that are already checked out.
 
-Heartbeats normally deliver the renewal of an expired code. Older servers send codes only with
-checkouts, so the client also requests a new checkout that takes over the seats of the current one.
-Without a newer code, the seat is lost at the end of the vendor's grace period.
+Heartbeats normally deliver the renewal of an expired code. If none has, the client requests a new
+checkout, which may be under any code and takes over the seats of the current one. Without a newer
+code, the seat is lost at the end of the vendor's grace period.
 
 A server ends the old checkout as soon as it grants the new one. Three rules therefore keep a failed
 attempt from costing the seat:
@@ -22,7 +22,11 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from licraft.client.callbacks import log
-from licraft.client.checkouts.checkout_requests import is_valid_grant, rejects_field, required_terms
+from licraft.client.checkouts.checkout_requests import (
+    is_retry_refused,
+    is_valid_grant,
+    required_terms,
+)
 from licraft.client.checkouts.seats import HeldCheckout
 from licraft.client.checkouts.validity import SeatState
 from licraft.client.clock import Clock
@@ -31,7 +35,6 @@ from licraft.client.network.servers import ServerSelector
 from licraft.client.network.transport import Transport
 from licraft.client.proofs.license_terms import utc_now
 from licraft.client.proofs.proof import LicenseProofVerifier
-from licraft.errors import LicraftError
 from licraft.schema.checkouts import Authorization, CheckoutRequest
 
 RETRY_S = 3600.0
@@ -122,7 +125,11 @@ class ProofRenewer:
                 self._take_over(checkout, token, url, request, response)
                 return
             log.info("no new license proof from %s: %s", url, response)
-            request = _adapt_to_older_server(request, response, checkout.id)
+            request = (
+                replace(request, retry=UNSET)
+                if request.retry and is_retry_refused(response)
+                else None
+            )
 
     def _take_over(
         self,
@@ -147,20 +154,3 @@ class ProofRenewer:
             log.info("%s %s", url, fault)
         else:
             checkout.set_terms(self._verifier.terms_of(granted))
-
-
-def _adapt_to_older_server(
-    request: CheckoutRequest, denial: LicraftError, checkout_id: str
-) -> CheckoutRequest | None:
-    """Return the request without the field that a server rejected, or None if there is none."""
-    if request.instead_of and rejects_field(denial, "instead_of"):
-        # The first release returns an existing checkout, with a new proof, for a repeated ID.
-        return replace(request, instead_of=UNSET, id=checkout_id)
-    for name in ("options", "booking", "retry"):
-        if getattr(request, name) is not UNSET and rejects_field(denial, name):
-            return replace(request, **{name: UNSET})
-    for name in ("project", "display"):
-        client = request.client
-        if client and getattr(client, name) is not UNSET and rejects_field(denial, name):
-            return replace(request, client=replace(client, **{name: UNSET}))
-    return None

@@ -18,10 +18,7 @@ from typing import Any, NoReturn, Protocol, TypeVar
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from licraft.client.argument_validation import (
-    CallSite,
-    SeatCallbacks,  # as in version 0.1.0
-)
+from licraft.client.argument_validation import CallSite, SeatCallbacks
 from licraft.client.callbacks import call_and_report_errors
 from licraft.client.checkouts.validity import SeatState, SeatValidity
 from licraft.client.clock import Clock

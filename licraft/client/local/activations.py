@@ -181,16 +181,14 @@ class ActivationManager:
         return renewed
 
     async def _request_renewal(self, ticket: Ticket, timeout_s: float) -> OfflineSeat:
-        async def post() -> OfflineSeat:
-            path = f"/v1/offline/{ticket.id}/renewal"
-            basic = ActivationRenewal(ticket.key, self._files.fingerprint_for(ticket))
-            full = replace(basic, host=self._host, machine_id=read_machine_id())
-            with suppress(InvalidRequest):  # A service of 1.0 rejects the added fields.
-                return await post_to_service(ticket.pool, path, full, OfflineSeat)
-            return await post_to_service(ticket.pool, path, basic, OfflineSeat)
-
+        path = f"/v1/offline/{ticket.id}/renewal"
+        fingerprint = self._files.fingerprint_for(ticket)
+        request = ActivationRenewal(
+            ticket.key, fingerprint, host=self._host, machine_id=read_machine_id()
+        )
         try:
-            return await asyncio.wait_for(post(), timeout_s)
+            posting = post_to_service(ticket.pool, path, request, OfflineSeat)
+            return await asyncio.wait_for(posting, timeout_s)
         except TimeoutError:
             raise build_unavailable_error(ticket.pool, "no response") from None
 

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Sequence
 
 from msgspec import Struct
 
-from licraft import errors
+from licraft.errors import ClientError, NotLicensed
 from licraft.offline import machine_id
 from licraft.offline.connection_file import describe_installation
 from licraft.offline.license_files import license_directories
@@ -22,12 +22,6 @@ _CAUSES = (
     *("other_machine", "pool_license", "other_feature", "no_license"),
 )
 """The causes of a problem, starting with the one that most likely explains the failure."""
-
-
-class NotLicensed(errors.NotLicensed, errors.InvalidRequest):
-    """`errors.NotLicensed` for a client without servers, where earlier releases raised
-    InvalidRequest. Applications can catch it as either.
-    """
 
 
 class LicenseProblem(Struct, frozen=True):
@@ -47,7 +41,7 @@ def build_not_licensed(
     features: Sequence[str],
     problems: Iterable[LicenseProblem],
     connection_problems: Sequence[str] = (),
-) -> errors.NotLicensed:
+) -> NotLicensed:
     """Return the error for a client without a pool."""
     ranked = _rank(problems)
     subject = _shorten(", ".join(features), _MAX_NAME_BYTES)
@@ -60,7 +54,7 @@ def build_not_licensed(
     return NotLicensed(message, "not_licensed", ranked[0].cause if ranked else "no_license")
 
 
-def add_local_problems(error: errors.ClientError, problems: Iterable[LicenseProblem]) -> None:
+def add_local_problems(error: ClientError, problems: Iterable[LicenseProblem]) -> None:
     """Extend the pool's error with the problems of licenses that were meant for this checkout."""
     if ranked := _rank(problem for problem in problems if problem.is_relevant):
         error.args = (f"{error}; {_describe('on this machine, ', ranked)}",)

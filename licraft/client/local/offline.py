@@ -23,7 +23,6 @@ from msgspec.structs import replace
 from licraft.client.admin.methods import AsyncAdminMethods
 from licraft.client.admin.parent_pool import ListedPool, list_pools, only_at
 from licraft.client.callbacks import log
-from licraft.client.checkouts.checkout_requests import rejects_field
 from licraft.client.checkouts.held_seats import HERE
 from licraft.client.checkouts.seats import HeldCheckout
 from licraft.client.clock import Clock, ForwardOnlyClock
@@ -96,7 +95,6 @@ LAST_S = 3600.0
 _MAX_ATTEMPTS = 3
 _RETRY_DELAY_S = 0.5
 _PROOF_ENDS = "its license code expires then, and the server sent no renewal of that code"
-_NEWER_FIELDS = ("options", "accepts_renewals")
 
 
 class _MonotonicAndWallClock:
@@ -506,25 +504,15 @@ class OfflineSeatManager:
     async def _request_ticket(
         self, path: str, request: OfflineRequest | OfflineRenewal
     ) -> OfflineSeat:
-        """Send a request, and repeat it without the fields that an older server rejects."""
-        fields = msgspec.to_builtins(replace(request, accepts_renewals=True))
-        while True:
-            try:
-                return await self.post_with_retry(path, OfflineSeat, msgspec.json.encode(fields))
-            except InvalidRequest as error:
-                newer = (name for name in _NEWER_FIELDS if name in fields)
-                rejected = next((name for name in newer if rejects_field(error, name)), None)
-                if rejected is None:
-                    raise
-                del fields[rejected]
+        body = msgspec.json.encode(replace(request, accepts_renewals=True))
+        return await self.post_with_retry(path, OfflineSeat, body)
 
     def _verify_and_save_grant(
         self, pending_seat: SavedSeat, response: OfflineSeat, required: RequiredTerms = ANY_TERMS
     ) -> SavedSeat:
         """Save the offline seats that the pool granted, after checking its license proof.
 
-        Raises NotProved if the response does not prove that the vendor licensed the pool, and
-        NotLicensed if the seats do not have the required options.
+        Raises NotProved if the response does not prove that the vendor licensed the pool.
         """
         ticket = parse_ticket(response.ticket)[0]
         saved = replace(
@@ -534,8 +522,6 @@ class OfflineSeatManager:
             fault := self._verifier.verify_offline_seat(saved, required=required)
         ):
             raise NotProved(f"the offline seat of {ticket.feature} {fault}", NOT_PROVED)
-        if not self._verifier:
-            required.check_options(ticket.feature, ticket.options)
         if not self.files.save_grant(saved, pending_seat.ticket):
             raise Denied(f"{ticket.feature}: {GIVEN_BACK}", "removed")
         return saved

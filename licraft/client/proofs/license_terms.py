@@ -98,15 +98,6 @@ class LicenseTerms(Struct):
         return self.machine is not None or self.trial_days is not None
 
     @property
-    def allows_sharing(self) -> bool:
-        """Whether the license lets several applications share one seat.
-
-        If so, a response may carry a checkout ID that does not match the request, because a shared
-        checkout keeps the ID of the first application's request.
-        """
-        return bool(self.options.get("share"))
-
-    @property
     def application_options(self) -> dict[str, str]:
         """The options that applications see."""
         # These two options control seat counts on the server and are not meant for applications.

@@ -145,20 +145,12 @@ class LicenseProofVerifier:
             about = (request_id or "", "granted")
             paid = granted.paid
             payment = (proof.units_code or "", paid.count if paid else 0)
-            version = _verify_proof_signature(
+            _verify_proof_signature(
                 key, proof, nonce, [seat], [about], [proof.code], [payment], day
             )
             if (paid.feature if paid else None) != code.paid_with:
                 raise _InvalidProof("its payment does not match its license code")
             code = self._verify_units(proof, code, proof.units_code, day)
-            if (
-                version == 1
-                and request_id
-                and not (
-                    code.allows_sharing or _checkout_id_matches_request(granted.id, request_id)
-                )
-            ):
-                raise _InvalidProof("its response is for a different request")
         except _InvalidProof as error:
             return f"sent an invalid proof: {error}"
         _store_in_cache(self._verified_pool_keys, proof.pool_key, key)
@@ -225,8 +217,7 @@ class LicenseProofVerifier:
     ) -> bool:
         """Return whether a heartbeat response is signed by a pool with a verified license.
 
-        `seats` lists the (id, feature, count) of each checkout, in request order. License codes
-        that the signature does not cover are removed from `response`.
+        `seats` lists the (id, feature, count) of each checkout, in request order.
         """
         if len(response.results) != len(seats):
             return False
@@ -252,13 +243,11 @@ class LicenseProofVerifier:
             (_delivered_code(proof, renewal.units_license_code), 0) for _, renewal, _, _ in renewed
         ]
         try:
-            version = _verify_proof_signature(
+            _verify_proof_signature(
                 key, proof, nonce, told, asked, codes, payments, utc_now().date()
             )
         except _InvalidProof:
             return False
-        if version < 3:
-            proof.codes = None
         return True
 
     def delivered_terms(
@@ -420,25 +409,13 @@ def _verify_proof_signature(
     codes: Sequence[str],
     payments: Sequence[tuple[str, int]],
     day: date,
-) -> int:
-    """Verify the signature of a license proof, and return the version of its format.
-
-    A server signs the newest version that its release knows.
-    """
+) -> None:
+    """Verify the signature of a license proof."""
     if proof.site is not None:
         key = _verify_site_delegation(key, proof.site, {feature for _, feature, _, _ in seats}, day)
+    text = proof_text(nonce, proof.server, proof.pool_key, seats, asked, codes, payments)
     fault = "its proof is not signed by the licensed pool's key"
-    if any(code for code, _ in payments):
-        text = proof_text(nonce, proof.server, proof.pool_key, seats, asked, codes, payments)
-        _require_valid_signature(key, proof.signature, text, fault)
-        return 4
-    for version, signed_codes in ((3, codes), (2, None)):
-        text = proof_text(nonce, proof.server, proof.pool_key, seats, asked, signed_codes)
-        if _is_valid_signature(key, proof.signature, text):
-            return version
-    text = proof_text(nonce, proof.server, proof.pool_key, seats)
     _require_valid_signature(key, proof.signature, text, fault)
-    return 1
 
 
 def _delivered_code(proof: Proof, index: int | None) -> str:
@@ -487,16 +464,6 @@ def _verify_site_delegation(
     if site.expires is not None and day - site.expires > TOLERANCE:
         raise _InvalidProof(f"its site delegation expired on {site.expires}")
     return _decode_public_key(site.key)
-
-
-def _checkout_id_matches_request(id: str, requested_id: str) -> bool:
-    """Return whether the checkout ID `id` was derived from the request ID `requested_id`.
-
-    The two IDs need not be equal. Older servers append a number if the request is for several
-    features, and prepend the booking's name if the seats come from a booking.
-    """
-    own = id.partition("@")[2].partition(".")[2] or id
-    return own == requested_id or own.startswith((f"{requested_id}.", f"{requested_id}+"))
 
 
 def _decode_public_key(text: str) -> Ed25519PublicKey:

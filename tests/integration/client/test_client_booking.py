@@ -7,12 +7,6 @@ from integration.helpers.client_responses import pool_fixture as pool_fixture
 
 from licraft.client import Client, InvalidRequest, PoolUnavailable
 
-REFUSAL = {
-    "status": 400,
-    "code": "invalid_request",
-    "detail": "Object contains unknown field `booking`",
-}
-
 
 @pytest.fixture(autouse=True)
 def job(monkeypatch):
@@ -24,21 +18,6 @@ def test_a_checkout_names_the_job(pool):
     alpha = pool.members[0]
     with Client(pool.urls) as client, client.checkout("cad"):
         assert [body["booking"] for body in alpha.calls(GRANT)] == ["4711"]
-
-
-def test_checkout_is_retried_without_the_booking_for_an_older_server(pool):
-    alpha = pool.members[0]
-    alpha.plan(GRANT, Reply(400, REFUSAL), None)
-    with Client(pool.urls) as client, client.checkout("cad"):
-        assert ["booking" in body for body in alpha.calls(GRANT)] == [True, False]
-
-
-def test_retry_without_the_booking_happens_only_once(pool):
-    alpha = pool.members[0]
-    alpha.plan(GRANT, *[Reply(400, REFUSAL) for _ in range(9)])
-    with Client(pool.urls) as client, pytest.raises(InvalidRequest, match="unknown field"):
-        client.checkout("cad")
-    assert len(alpha.calls(GRANT)) == 2
 
 
 def test_a_refused_retry_does_not_hide_an_unknown_outcome(pool):

@@ -292,12 +292,3 @@ def test_invalid_arguments_are_refused_locally(pool, arguments):
     with Client(pool.urls) as client, pytest.raises(InvalidRequest):
         client.checkout(**{"feature": "cad", **arguments})
     assert not pool.members[0].requests
-
-
-def test_servers_of_an_older_release_check_out_one_feature_at_a_time(pool):
-    for member in pool.members:
-        member.always["/v1/checkouts"] = problem(404, "not_found")
-    with Client(pool.urls) as client:
-        with pytest.raises(Denied, match=r"runs an older release, .*: check them out one by one"):
-            client.checkout_all({"cad": 1, "sim": 1}, wait=60)
-        assert client.checkout("cad").valid

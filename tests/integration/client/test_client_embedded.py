@@ -33,7 +33,7 @@ from licraft.client import (
     Denied,
     InvalidRequest,
     NoSeatsAvailable,
-    _loop_thread,
+    loop_thread,
     seat,
 )
 from licraft.client import default_client as program
@@ -81,7 +81,7 @@ def test_finalizer_on_the_client_thread_does_not_block(pool):
                 client.checkout("cad")
             said.append(refused.value.code)
 
-        client._loop_thread.loop.call_soon_threadsafe(finalize)
+        client.loop_thread.loop.call_soon_threadsafe(finalize)
         wait_for(lambda: len(said) == 2)
         assert said == [False, "own_thread"]
         wait_for(lambda: not in_use(pool))
@@ -92,7 +92,7 @@ def test_finalizer_may_run_while_the_client_thread_starts(pool, monkeypatch):
     """At that point, the starting thread holds the client's lock and waits for the new thread."""
     client, said = Client(pool.urls), []
 
-    class Teller(_loop_thread.CallbackDispatcher):
+    class Teller(loop_thread.CallbackDispatcher):
         def __init__(self, call):
             super().__init__(call)
             with pytest.raises(ClientError, match="finalizer"):
@@ -100,7 +100,7 @@ def test_finalizer_may_run_while_the_client_thread_starts(pool, monkeypatch):
             client.close()
             said.append("closed")
 
-    monkeypatch.setattr(_loop_thread, "CallbackDispatcher", Teller)
+    monkeypatch.setattr(loop_thread, "CallbackDispatcher", Teller)
     with pytest.raises(ClientError) as refused:
         client.checkout("cad")
     assert (refused.value.code, said) == ("closed", ["closed"])
@@ -235,7 +235,7 @@ def test_sync_client_refuses_an_async_callback(pool):
 # Interruptions
 
 
-_wait = _loop_thread.SubmittedCall.wait
+_wait = loop_thread.SubmittedCall.wait
 
 
 def interrupted(asked):
@@ -256,7 +256,7 @@ def interrupted(asked):
 def test_an_interrupted_call_leaves_no_seat_behind(pool, monkeypatch, call):
     with Client(pool.urls) as client:
         held = client.checkout("sim")
-        monkeypatch.setattr(_loop_thread.SubmittedCall, "wait", interrupted)
+        monkeypatch.setattr(loop_thread.SubmittedCall, "wait", interrupted)
         with pytest.raises(KeyboardInterrupt):
             call(client, held)
         monkeypatch.undo()
@@ -382,7 +382,7 @@ def test_unreferenced_seat_stays_checked_out_and_warns_at_the_next_heartbeat(poo
             beats = len(pool.members[0].calls(BEAT))
             clock.advance(20)
             wait_for(lambda: len(pool.members[0].calls(BEAT)) > beats)
-            client._loop_thread.dispatcher.enqueue_internal_function(told.set)
+            client.loop_thread.dispatcher.enqueue_internal_function(told.set)
             told.wait(20)
 
         told = threading.Event()

@@ -11,6 +11,7 @@ from integration.helpers.client_responses import (
     BEAT,
     CHECKIN,
     GRANT,
+    RETRY_REFUSED,
     heartbeat_reply,
     moved,
     problem,
@@ -192,13 +193,12 @@ def test_thousand_seats_fail_over_in_a_few_requests(pool, clock):
 
 
 def reject_retries(server):
-    """Imitate a server that is too old to ask its peers about a request."""
-    detail = "Object contains unknown field `retry`"
-    server.plan(GRANT, Reply(400, {"status": 400, "code": "invalid_request", "detail": detail}))
+    """Imitate a server that knows the request's ID as that of an ended checkout."""
+    server.plan(GRANT, RETRY_REFUSED)
 
 
 def test_orphaned_grant_is_recovered_by_id_and_checked_in(pool):
-    """An older server granted the repeated request, so the first server's seat is checked in."""
+    """Another server granted the request anew, so the first server's seat is checked in."""
     alpha, beta = pool.members[:2]
     reject_retries(beta)
     alpha.plan(GRANT, Lose(), Lose())

@@ -24,8 +24,8 @@ from licraft.client import (
     Client,
     Seat,
     SeatState,
-    heartbeats,
 )
+from licraft.client.checkouts import heartbeats
 
 
 def test_one_heartbeat_renews_everything(pool, clock):

@@ -4,7 +4,7 @@ import threading
 import time
 
 import pytest
-from integration.helpers.client_fakes import Body, FakePool, Reply
+from integration.helpers.client_fakes import FakePool, Reply
 from integration.helpers.client_responses import GRANT, problem
 from integration.helpers.client_responses import pool_fixture as pool_fixture
 from support.polling import wait_for
@@ -56,21 +56,6 @@ def test_a_long_wait_is_cut_into_slices_at_one_server(pool):
             assert waited[0] == 0
             assert waited[-1] >= 4 * SLICE_S
     assert not pool.members[1].calls(GRANT)
-
-
-def test_waiting_works_with_a_server_that_rejects_the_waited_field(pool):
-    alpha = pool.members[0]
-
-    def older(body: Body) -> Body:
-        asked.append("waited" in body)
-        if "waited" in body:
-            return {"status": 400, "code": "invalid_request", "detail": "unknown field `waited`"}
-        return {"status": 409, "code": "no_seats", "detail": "none left"}
-
-    asked: list[bool] = []
-    alpha.plan(GRANT, *[Reply(409, older, after_s=SLICE_S)] * 5, None)
-    with Client([alpha.url]) as client, client.checkout("cad", wait=60):
-        assert asked == [False, True, False, False, False]
 
 
 def test_wait_times_out(pool):

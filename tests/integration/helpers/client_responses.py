@@ -19,8 +19,8 @@ from support.polling import wait_for
 from licraft.client import (
     AsyncSeat,
     Seat,
-    held_seats,
 )
+from licraft.client.checkouts import held_seats
 from licraft.licensing.codes import make_code
 from licraft.licensing.keys import generate
 from licraft.schema.license_proofs import proof_text
@@ -182,6 +182,14 @@ def tls_pool(authority):
 
 def encode(data):
     return urlsafe_b64encode(data).rstrip(b"=").decode()
+
+
+RETRY_REFUSED = problem(
+    400,
+    "invalid_request",
+    detail="the checkout with this id has already ended: omit `retry` to check out again",
+    field="retry",
+)
 
 
 def unknown_field(name):

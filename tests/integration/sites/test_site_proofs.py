@@ -32,8 +32,9 @@ class Site:
         self.seats: dict[str, dict] = {}
         self.server.always |= {GRANT: Reply(201, self.grant), BEAT: Reply(200, self.renew)}
 
-    def proof(self, nonce: str, seats: list, asked: list) -> dict:
-        signature = SITE.sign(proof_text(nonce, "hall", POOL.public, seats, asked))
+    def proof(self, nonce: str, seats: list, asked: list, code: str = "") -> dict:
+        codes = [code] * len(seats)
+        signature = SITE.sign(proof_text(nonce, "hall", POOL.public, seats, asked, codes))
         known = {"pool_key": POOL.public, "server": "hall", "site": self.link}
         return {**known, "signature": signature, "code": self.code}
 
@@ -41,7 +42,10 @@ class Site:
         seat = self.server.authorization(body)
         self.seats[seat["token"]] = seat
         row = seat["id"], seat["feature"], seat["count"], seat["ttl"]
-        return {**seat, "proof": self.proof(body["nonce"], [row], [(body["id"], "granted")])}
+        return {
+            **seat,
+            "proof": self.proof(body["nonce"], [row], [(body["id"], "granted")], self.code),
+        }
 
     def renew(self, body: dict) -> dict:
         seats = [self.seats[token] for token in body["tokens"]]

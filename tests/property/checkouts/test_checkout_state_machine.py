@@ -31,7 +31,7 @@ class CheckoutStateMachine(RuleBasedStateMachine):
         return [url for url in self.open if url not in self.renewing]
 
     def sent_id(self, url):
-        return self.pending.server(url).build_request().id
+        return self.pending.server(url).assigned_request.id
 
     def receive(self, pick):
         """End the open request of one attempt, and return its URL."""

@@ -62,10 +62,10 @@ def lose_next_response(front, path):
     front.loses_response = loses
 
 
-def reject_retry_field(*older):
-    body = {"status": 400, "code": "invalid_request", "detail": "unknown field `retry`"}
+def refuse_retries():
+    body = {"status": 400, "code": "invalid_request", "detail": "has ended", "field": "retry"}
     response = 400, json.dumps(body).encode()
-    return lambda sent: response if sent.server in older and "retry" in sent.body else None
+    return lambda sent: response if "retry" in sent.body else None
 
 
 # -- checkouts --------------------------------------------------------------------------------
@@ -164,9 +164,9 @@ async def test_checkout_gives_up_when_all_servers_hang():
         assert front.pool.now() - began_s < 11
 
 
-async def test_older_server_that_rejects_retry_gets_the_request_without_it():
+async def test_refused_retry_is_repeated_without_the_mark():
     async with balanced_pool() as front, front.client() as client:
-        front.intercept = reject_retry_field(*NAMES)
+        front.intercept = refuse_retries()
         lose_next_response(front, CHECKOUT)
         async with client.checkout("cad") as seat:
             assert ["retry" in each.body for each in front.log] == [False, True, False]
@@ -180,12 +180,10 @@ async def test_older_server_that_rejects_retry_gets_the_request_without_it():
 # -- waiting ----------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize(
-    ("timeout_s", "older"), [(3600, ()), (7, ()), (3600, NAMES)], ids=["plain", "504", "older"]
-)
-async def test_waiting_requests_are_listed_once_and_served_in_order(timeout_s, older):
+@pytest.mark.parametrize("timeout_s", [3600, 7], ids=["plain", "504"])
+async def test_waiting_requests_are_listed_once_and_served_in_order(timeout_s):
     async with balanced_pool(1, seed=1) as front, front.client() as holder:
-        front.timeout_s, front.intercept = timeout_s, reject_retry_field(*older)
+        front.timeout_s = timeout_s
         served = []
 
         async def work(user):

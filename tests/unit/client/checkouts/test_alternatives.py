@@ -5,18 +5,15 @@ import json
 from contextlib import asynccontextmanager
 
 import pytest
-from msgspec.structs import replace
 from unit.client.whole_pool import SETTLED_S, TTL_S, WholePool, new_machine
 
 from licraft.client import (
     FeatureCount,
     InvalidRequest,
     NoSeatsAvailable,
-    NotLicensed,
     PoolUnavailable,
     UnknownFeature,
 )
-from licraft.client.checkouts.alternatives import QUEUE_S
 from licraft.client.checkouts.checkout_requests import is_valid_grant
 from licraft.licensing.codes import make_code, read_code
 from licraft.licensing.keys import public_text
@@ -30,32 +27,23 @@ SIM = PriceCode("sim", "units", 25)
 
 
 @asynccontextmanager
-async def open_pool(*unknown_fields, seats=None, prices=()):
-    """A pool whose servers reject `unknown_fields` in checkouts, as earlier releases do."""
+async def open_pool(seats=None, prices=()):
+    """A pool that records the checkout requests in `sent`."""
     async with WholePool() as pool:
         await pool.install(seats or {"pro": 1, "lite": 1}, prices=prices)
         send, pool.sent = pool.line.request, []
 
         async def request(method, url, path, content=None, **arguments):
             if path == "/v1/authorizations" and method == "POST":
-                pool.sent.append(body := json.loads(content))
-                for name in set(unknown_fields) & set(body):
-                    answer = await send(method, url, path, b'{"unknown": 1}', **arguments)
-                    text = answer.body.replace(b"`unknown`", f"`{name}`".encode())
-                    return replace(answer, body=text)
+                pool.sent.append(json.loads(content))
             return await send(method, url, path, content, **arguments)
 
         pool.line.request = request
         yield pool
 
 
-@pytest.fixture(params=[(), ("alternatives",)], ids=["current", "older"])
-def unknown(request):
-    return request.param
-
-
-async def test_first_available_feature_is_granted(unknown):
-    async with open_pool(*unknown) as pool, pool.client() as client:
+async def test_first_available_feature_is_granted():
+    async with open_pool() as pool, pool.client() as client:
         seats = [await client.checkout(**CHOICES) for _ in range(2)]
         assert [(seat.feature, seat.paid) for seat in seats] == [("pro", None), ("lite", None)]
         with pytest.raises(NoSeatsAvailable, match="pro"):
@@ -67,21 +55,21 @@ async def test_first_available_feature_is_granted(unknown):
 
 
 @pytest.mark.parametrize("freed", ["pro", "lite"])
-async def test_waiting_request_gets_whichever_feature_becomes_free(unknown, freed):
-    async with open_pool(*unknown) as pool, pool.client() as holder, pool.client() as client:
+async def test_waiting_request_gets_whichever_feature_becomes_free(freed):
+    async with open_pool() as pool, pool.client() as holder, pool.client() as client:
         held, places = await holder.checkout_all({"pro": 1, "lite": 1}), []
         waiting = asyncio.create_task(
             client.checkout(**CHOICES, wait=600, on_waiting=lambda place, _: places.append(place))
         )
         await pool.advance(55)
         await held[freed].checkin()
-        await pool.advance(QUEUE_S + 1)
+        await pool.advance(2)
         assert (waiting.result().feature, places) == (freed, [1])
         assert len(pool.in_use()) == 2
 
 
-async def test_wait_ends_on_time_without_a_flood_of_requests(unknown):
-    async with open_pool(*unknown) as pool, pool.client() as client:
+async def test_wait_ends_on_time_without_a_flood_of_requests():
+    async with open_pool() as pool, pool.client() as client:
         held, began_s = await client.checkout_all({"pro": 1, "lite": 1}), pool.now()
         with pytest.raises(NoSeatsAvailable) as denial:
             await client.checkout(**CHOICES, wait=25)
@@ -91,32 +79,21 @@ async def test_wait_ends_on_time_without_a_flood_of_requests(unknown):
         assert held.valid
 
 
-async def test_alternative_that_a_slow_server_granted_too_is_checked_in(unknown):
-    async with open_pool(*unknown, seats={"lite": 2}) as pool, pool.client() as client:
+async def test_alternative_that_a_slow_server_granted_too_is_checked_in():
+    async with open_pool(seats={"lite": 2}) as pool, pool.client() as client:
         pool.line.takes_s = 0.9
         seat = await client.checkout(**CHOICES)
         await pool.advance(SETTLED_S)
         assert (seat.feature, seat.server, pool.in_use()) == ("lite", "beta", {seat.id})
 
 
-async def test_repeated_id_returns_the_same_alternative(unknown):
-    async with open_pool(*unknown) as pool, pool.client() as client:
+async def test_repeated_id_returns_the_same_alternative():
+    async with open_pool() as pool, pool.client() as client:
         pro = await client.checkout("pro")
         first = await client.checkout(**CHOICES, id="job")
         await pro.checkin()
         again = await client.checkout(**CHOICES, id="job")
         assert (again.feature, again.token) == ("lite", first.token)
-
-
-async def test_older_server_that_ignores_options_is_asked_for_the_next_feature():
-    async with open_pool("alternatives", "options") as pool, pool.client() as client:
-        await client.add_code(make_code(pool.key, feature="flow", count=1, options={"gpu": "yes"}))
-        await pool.advance(2)
-        seat = await client.checkout("pro", alternatives=["flow"], options={"gpu": "yes"})
-        await pool.advance(2)
-        assert (seat.feature, pool.in_use()) == ("flow", {seat.id})
-        with pytest.raises(NotLicensed, match="pro is not licensed with gpu=yes"):
-            await client.checkout("pro", alternatives=["lite"], options={"gpu": "yes"})
 
 
 async def test_reacquired_seat_keeps_its_feature():
@@ -242,8 +219,8 @@ async def test_requests_for_a_product_and_for_its_units_have_their_own_positions
         await asyncio.gather(*waiting, return_exceptions=True)
 
 
-async def test_proof_is_for_the_alternative_that_was_granted(unknown):
-    async with open_pool(*unknown) as pool:
+async def test_proof_is_for_the_alternative_that_was_granted():
+    async with open_pool() as pool:
         bound = {"pool_key": pool.server("alpha").state.pool_key}
         codes = [
             make_code(pool.key, feature="pro", count=1, options={"tier": "1"}, **bound),

@@ -206,7 +206,6 @@ async def test_an_unusable_file_gets_a_message_with_the_cause(machine, content, 
 
 async def test_a_missing_file_and_a_fifo_are_reported(machine):
     assert (await refusal()).cause == "no_license"
-    assert isinstance(await refusal(), InvalidRequest), "earlier releases raised this"
     assert "does not exist" in str(await refusal(license=machine.file))
     os.mkfifo(machine.file)
     assert "not a regular file" in str(await refusal(license=machine.file))

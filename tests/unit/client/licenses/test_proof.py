@@ -53,8 +53,9 @@ class Server:
     def grant(self, nonce: str) -> Authorization:
         seat = ("R1", "cad", 2, 60.0)
         signed = self.signs(*seat) if self.signs else seat
-        text = proof_text(nonce, "alpha", self.key.public, [signed])
-        proof = Proof(self.key.public, "alpha", self.key.sign(text), self.code())
+        code = self.code()
+        text = proof_text(nonce, "alpha", self.key.public, [signed], [("", "granted")], [code])
+        proof = Proof(self.key.public, "alpha", self.key.sign(text), code)
         servers = ServerList(1, [])
         return Authorization("R1", "token", "cad", 2, "alpha", 60.0, 20.0, "", servers, proof)
 
@@ -63,6 +64,15 @@ def test_proof_of_the_licensed_pool_is_accepted():
     verifier = LicenseProofVerifier(public_text(VENDOR.public))
     nonce = verifier.make_nonce()
     assert verifier.verify_checkout(nonce, Server().grant(nonce)) is None
+
+
+@pytest.mark.parametrize("asked", [None, [("", "granted")]], ids=["format 1", "format 2"])
+def test_proof_that_does_not_cover_the_license_code_is_refused(asked):
+    granted = Server().grant("n")
+    text = proof_text("n", "alpha", POOL.public, [("R1", "cad", 2, 60.0)], asked)
+    granted.proof.signature = POOL.sign(text)
+    verifier = LicenseProofVerifier(public_text(VENDOR.public))
+    assert "not signed by the licensed pool's key" in verifier.verify_checkout("n", granted)
 
 
 @pytest.mark.parametrize(
@@ -169,7 +179,8 @@ def renewed(
 ) -> HeartbeatAnswer:
     """Return a heartbeat response with a proof over the results that have a ttl."""
     told = [(r.id, "cad", seats, r.ttl) for r in results if r.ttl is not None]
-    text = proof_text(nonce, "beta", key.public, told)
+    asked = [("R0" if r.status == "converted" else r.id, r.status) for r in results if r.ttl]
+    text = proof_text(nonce, "beta", key.public, told, asked, [""] * len(told))
     return HeartbeatAnswer(list(results), proof=Proof(key.public, "beta", key.sign(text)))
 
 

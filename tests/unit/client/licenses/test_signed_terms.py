@@ -9,14 +9,13 @@ import msgspec
 import pytest
 from unit.client.whole_pool import TTL_S, WholePool, new_machine
 
-from licraft.client import InvalidRequest, NotLicensed, NotProved
-from licraft.client.network.transport import NoResponse, ReceivedResponse
+from licraft.client import InvalidRequest, NotProved
+from licraft.client.network.transport import NoResponse
 from licraft.licensing.codes import make_code, read_code
 from licraft.licensing.keys import generate, public_text
 from licraft.licensing.license_file import write_license_file
 from licraft.offline.ticket import parse_ticket, sign_ticket
 from licraft.schema.license_proofs import proof_text
-from licraft.schema.problems import Problem
 from licraft.server.consensus.pool_key import PoolKey
 from licraft.testing import run_virtual
 
@@ -27,13 +26,13 @@ DAY_S = 86_400
 class Customer(WholePool):
     """A pool with one seat of `cad`, behind a proxy that has the pool's key.
 
-    The proxy signs each grant and renewal again, with `shown` as the license code. Like the
-    released servers, it rejects `options`, and delivers no codes unless `proof_version` is 3.
+    The proxy signs each grant and renewal again, with `shown` as the license code. It passes on
+    no `options`, and a heartbeat has that code only if the proxy `delivers_codes`.
     """
 
     def __init__(self):
         super().__init__()
-        self.shown, self.proof_version = "", 3
+        self.shown, self.delivers_codes = "", True
         self.ticket_changes = {}
         self.checkouts = []
         self.responses_to_drop = 0
@@ -64,11 +63,8 @@ class Customer(WholePool):
 
     async def _request(self, method, url, path, content=None, **arguments):
         asked = json.loads(content or "{}")
-        if "options" in asked:
-            if gate := arguments.get("gate"):
-                gate.try_claim(url)
-            problem = Problem(400, "invalid_request", "Object contains unknown field `options`")
-            return ReceivedResponse(url, self.now(), 400, msgspec.json.encode(problem))
+        if asked.pop("options", None):
+            content = json.dumps(asked).encode()
         if path == "/v1/authorizations":
             self.checkouts.append(asked)
         outcome = await self._forward(method, url, path, content, **arguments)
@@ -90,16 +86,18 @@ class Customer(WholePool):
             body["ticket"] = sign_ticket(ticket, key.sign)
         if not asked.get("nonce"):
             return
+        code = self.shown
         if "results" in body:
             rows = [row for row in body["results"] if "ttl" in row]
             about = [(row["id"], row["status"]) for row in rows]
             shown = {"codes": [self.shown]}
+            code = code if self.delivers_codes else ""
             for row in rows:
-                row["license_code"] = 0
+                row["license_code"] = 0 if code else None
         else:
             rows, about, shown = [body], [(asked["id"], "granted")], {"code": self.shown}
         seats = [(row["id"], "cad", 1, row["ttl"]) for row in rows]
-        codes = [self.shown] * len(rows) if self.proof_version == 3 else None
+        codes = [code] * len(rows)
         text = proof_text(asked["nonce"], "alpha", key.public, seats, about, codes)
         body["proof"] = {"pool_key": key.public, "server": "alpha", "signature": key.sign(text)}
         body["proof"] |= shown
@@ -155,18 +153,6 @@ async def test_code_must_cover_the_request(pool, client, case):
     assert (seat.version, seat.options) == ("2025", {"edition": "basic"})
 
 
-@in_virtual_time
-async def test_client_without_a_key_checks_the_options_of_an_older_server(pool, client_with_key):
-    async with pool.client() as client:
-        with pytest.raises(NotLicensed, match="cad is not licensed with edition=pro"):
-            await client.checkout("cad", options=PRO)
-        with pytest.raises(NotLicensed, match="cad is not licensed with edition=pro"):
-            await client.take_offline("cad", options=PRO)
-        await pool.advance(3)
-        assert not pool.in_use()
-        assert not pool.kept()
-
-
 def test_ttl_is_limited_at_checkout_and_on_renewals():
     async def run():
         async with customer(ttl_s=3600) as (pool, client):
@@ -194,14 +180,12 @@ async def test_delivered_code_replaces_the_terms(pool, client):
 
 @pytest.mark.parametrize(
     "case",
-    [{"key": generate()}, {"version": "2024"}, {"options": {}}, {"feature": "cam"}, "unsigned"],
+    [{"key": generate()}, {"version": "2024"}, {"options": {}}, {"feature": "cam"}],
 )
 @in_virtual_time
 async def test_unsuitable_delivered_code_is_ignored(pool, client, case):
     pool.shown = pool.code(version="2025", expires=pool.day(1), options=PRO)
     seat = await client.checkout("cad", version="2025", options=PRO)
-    if case == "unsigned":
-        pool.proof_version, case = 2, {}
     pool.shown = pool.code(**{"options": PRO, **case})
     await pool.advance(2 * TTL_S)
     assert (seat.valid, seat.expires) == (True, str(pool.day(1)))
@@ -229,9 +213,9 @@ async def test_seat_is_lost_after_the_grace_period(pool, client, case):
 
 @pytest.mark.parametrize("case", [(1, 0), (400, 0), (1, 1), (1, 3)])
 @in_virtual_time
-async def test_older_server_is_asked_for_a_new_proof(pool, client, case):
+async def test_checkout_is_exchanged_if_heartbeats_deliver_no_code(pool, client, case):
     days_ahead, dropped = case
-    pool.proof_version, pool.shown, events = 2, pool.code(expires=pool.day(0)), []
+    pool.delivers_codes, pool.shown, events = False, pool.code(expires=pool.day(0)), []
     seat = await client.checkout("cad", on_lost=events.append)
     pool.shown = pool.code(expires=pool.day(500))
     pool.days_ahead, pool.responses_to_drop = days_ahead, dropped
@@ -243,7 +227,7 @@ async def test_older_server_is_asked_for_a_new_proof(pool, client, case):
 
 @in_virtual_time
 async def test_request_for_a_new_proof_is_repeated_after_an_hour(pool, client):
-    pool.proof_version, pool.shown = 2, pool.code(expires=pool.day(0))
+    pool.delivers_codes, pool.shown = False, pool.code(expires=pool.day(0))
     seat = await client.checkout("cad")
     pool.days_ahead = 3
     with patch("licraft.client.checkouts.proof_renewal.RETRY_S", 2 * TTL_S):
