@@ -77,9 +77,9 @@ def set_pool(
     that long, and a server that has lost power grants no new seats for up to that long. Back up the
     pool after changing the ttl, because a restore waits for the ttl in the backup.
 
-    The grace is the default of `licraft exec --grace`: 1h in a new pool, and 10s in an upgraded
-    one. A grace of 1h or more lasts at least twice the ttl. Running jobs receive it with their next
-    heartbeat. It does not affect client libraries.
+    The grace, initially 1h, is the default of `licraft exec --grace`. A grace of 1h or more lasts
+    at least twice the ttl. Running jobs receive it with their next heartbeat. It does not affect
+    client libraries.
 
     The display name does not affect license codes, which stay bound to the pool's real name.
 

@@ -40,8 +40,10 @@ _UNIX_EPOCH_DAY = date(1970, 1, 1).toordinal()
 JOB_GRACE_SINCE = 6
 """The state version that added the grace of jobs, with the backup interval and leader priority."""
 NEW_POOL_GRACE_S = 3600.0
-UPGRADED_POOL_GRACE_S = 10.0
-"""The grace of jobs in a pool from before state version 6, until it is set."""
+OLD_POOL_GRACE_S = 10.0
+"""The default grace of jobs in a pool from before state version 6."""
+GRACE_UPGRADE_SINCE = 9
+"""The state version that gives such a pool the default of a new one."""
 
 
 class ServerStatus(StrEnum):
@@ -326,7 +328,7 @@ class PoolState:
     ldap_login: LdapLogin = field(default=LdapLogin(), metadata=added_in_version(5))
     editions: Editions = field(default_factory=Editions, metadata=added_in_version(6))
     past_licenses: PastLicenses = field(default_factory=PastLicenses, metadata=added_in_version(6))
-    grace_s: float = field(default=UPGRADED_POOL_GRACE_S, metadata=added_in_version(6))
+    grace_s: float = field(default=OLD_POOL_GRACE_S, metadata=added_in_version(6))
     """How long `licraft exec` keeps a command suspended without seats, by default."""
     is_new: bool = field(default=False, metadata=added_in_version(6))
     """Whether no application has used a seat yet. A restored or upgraded pool is not new."""
@@ -367,6 +369,19 @@ class PoolState:
         wait for clients' checkouts to expire.
         """
         return max(self.ttl_s, self.former_ttl_s)
+
+    @property
+    def upgraded_grace_s(self) -> float:
+        """The `grace_s` that this pool has from `GRACE_UPGRADE_SINCE` on.
+
+        Only the audit records can tell a chosen value from the old default.
+        """
+        is_old_default = (
+            self.version < GRACE_UPGRADE_SINCE
+            and self.grace_s == OLD_POOL_GRACE_S
+            and not any(" grace_s=" in record.what for record in self.audit.recent)
+        )
+        return NEW_POOL_GRACE_S if is_old_default else self.grace_s
 
     @property
     def job_grace_s(self) -> float:

@@ -21,7 +21,7 @@ from licraft.core.pool.backup import (
     extract_backup,
 )
 from licraft.core.pool.invariants import check_invariants
-from licraft.core.pool.state import JOB_GRACE_SINCE, PoolInstance, PoolState
+from licraft.core.pool.state import GRACE_UPGRADE_SINCE, JOB_GRACE_SINCE, PoolInstance, PoolState
 from licraft.core.rules.job_steps import record_activity
 from licraft.core.rules.membership import MAX_SERVERS, replace_priority
 from licraft.core.rules.pool_clock import MAX_TIMESTAMP_S
@@ -114,7 +114,9 @@ def _restore_settings(state: PoolState, saved_state: PoolState, events: list[Eve
     settings = SetPool(ttl_s, saved_state.shown_as, contacts, *public, *notices)
     update_pool_settings(state, settings, events)
     if state.version >= JOB_GRACE_SINCE:
-        update_pool_settings(state, SetPool(grace_s=saved_state.grace_s), events)
+        is_upgraded = state.version >= GRACE_UPGRADE_SINCE
+        grace_s = saved_state.upgraded_grace_s if is_upgraded else saved_state.grace_s
+        update_pool_settings(state, SetPool(grace_s=grace_s), events)
         schedule = SetPool(backup_interval_s=saved_state.backup_interval_s)
         update_pool_settings(state, schedule, events)
         if saved_state.priority != state.priority:

@@ -6,7 +6,7 @@ from licraft.core.counting.lease_admission import make_lease_claim
 from licraft.core.licenses.running_terms import COMBINATIONS_SINCE
 from licraft.core.log.commands import StartOfflineCheckout
 from licraft.core.log.events import Event
-from licraft.core.pool.state import PoolState
+from licraft.core.pool.state import GRACE_UPGRADE_SINCE, PoolState
 from licraft.core.rules import licenses
 
 SINCE = 6
@@ -35,6 +35,8 @@ def advance_version(state: PoolState, version: int, events: list[Event]) -> None
     before = state.version
     if version <= before:
         return
+    if version >= GRACE_UPGRADE_SINCE:
+        state.grace_s = state.upgraded_grace_s
     state.version = version
     if before < COMBINATIONS_SINCE <= version:
         state.quotas.rebuild_holders()

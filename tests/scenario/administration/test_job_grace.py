@@ -1,4 +1,4 @@
-"""The pool's default grace for `licraft exec`: an hour in new pools, 10 s in upgraded ones."""
+"""The pool's default grace for `licraft exec`: an hour, unless an administrator has set it."""
 
 import pytest
 from support.virtual.older_data import restart_upgraded, write_state_version
@@ -33,13 +33,29 @@ async def test_new_pool_gives_an_hour_until_the_grace_is_set():
         assert shown_grace(pool) == 0
 
 
-@pytest.mark.parametrize("version", [1, 5])
-async def test_upgraded_pool_keeps_ten_seconds(monkeypatch, version):
+@pytest.mark.parametrize(
+    ("version", "chosen_s", "expected_s"),
+    [(1, None, 3600), (5, None, 3600), (5, 10.0, 10), (5, 60.0, 60), (8, 10.0, 10)],
+)
+async def test_an_upgrade_and_a_restore_replace_only_the_old_default(
+    monkeypatch, version, chosen_s, expected_s
+):
     write_state_version(monkeypatch, version)
     async with InProcessPool(3) as pool:
+        await restart_upgraded(pool, monkeypatch, 8)
+        if chosen_s is not None:
+            REQUESTER.set(AdminRequester("ann", "10.0.0.9"))
+            await set_grace(pool, chosen_s)
+        await pool.advance(1.0)
+        assert shown_grace(pool) == (chosen_s or 10)
+        backup = await pool.server("alpha").admin.backups.create_backup()
         await restart_upgraded(pool, monkeypatch)
-        assert shown_grace(pool) == 10
-        assert (await set_grace(pool, 60.0)).grace == 60
+        await pool.install({"cad": 1})
+        assert [pool.server(name).state.grace_s for name in pool.running] == [expected_s] * 3
+        assert (await pool.checkout("alpha", CheckoutRequest("cad")))[1].grace == expected_s
+    async with InProcessPool(1) as pool:
+        await pool.server("alpha").admin.backups.restore(backup)
+        assert shown_grace(pool) == expected_s
 
 
 async def test_grace_is_restored_and_imported_from_a_backup():

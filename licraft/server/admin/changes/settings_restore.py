@@ -181,8 +181,9 @@ def _diff_pool_settings(
     ):
         yield from _diff_if_changed(what, new, old, command)
     if saved_state.version >= JOB_GRACE_SINCE:
-        grace = format_duration(saved_state.grace_s), format_duration(current.grace_s)
-        yield from _diff_if_changed("grace", *grace, SetPool(grace_s=saved_state.grace_s))
+        grace_s = saved_state.upgraded_grace_s
+        grace = format_duration(grace_s), format_duration(current.grace_s)
+        yield from _diff_if_changed("grace", *grace, SetPool(grace_s=grace_s))
     for name in sorted(saved_state.contacts.keys() | current.contacts.keys()):
         what = f"contact for {name}" if name else "contact"
         new = to_safe_line(saved_state.contacts.get(name, ""))
