@@ -42,8 +42,8 @@ groups:
   lab: host lab*
 rules:
 - {{limit: {LIMITED_FEATURE}, for: everyone, each: {USER_LIMIT}}}
-- {{deny: {_RULED}, for: group lab, hours: "20:00-6:00"}}
 - {{allow: {_RULED}, for: group design}}
+- {{deny: {_RULED}, for: group lab, hours: "20:00-6:00"}}
 - {{limit: {_RULED}, for: everyone, each_host: 5}}
 - {{limit: {_RULED}, for: group design, together: 50}}
 - {{reserve: {_RULED}, for: ann, seats: 5}}

@@ -54,8 +54,10 @@ def lint_policy(
             and not any(policy.covers(closer, name) for name in (products or {}).get(feature, ()))
         ):
             yield PolicyIssue(closer.line, f"nobody at all can use {feature}")
+        last_deny = max((each.last_deny_position for each in access), default=-1)
         for each in access:
             each.record_catch_all(_NEVER if closer is None else place)
+            each.last_overlapping_deny = max(each.last_overlapping_deny, last_deny)
         if (beyond := reservations.find_first_excess(about, licensed)) is not None:
             reserved, rule = beyond
             detail = (
@@ -65,10 +67,22 @@ def lint_policy(
             )
             yield PolicyIssue(rule.line, detail)
     for place, rule in enumerate(policy.rules):
-        first, last = access_by_group[index.rule_groups[rule.features]].catch_all_places
+        group = index.rule_groups[rule.features]
+        first, last = access_by_group[group].catch_all_places
         if rule.verb in ("allow", "deny") and first <= last < place:
             line = policy.rules[int(first)].line
             yield PolicyIssue(rule.line, f"has no effect: line {line} already decides for everyone")
+        elif (
+            rule.verb == "allow"
+            and group in fitting
+            and access_by_group[group].last_overlapping_deny < place
+            and not _is_catch_all(rule)
+        ):
+            yield PolicyIssue(
+                rule.line,
+                "`allow` alone keeps nobody out: add a later rule that denies "
+                f"{rule.features} for everyone",
+            )
         if rule.verb == "overdraft" and rule.exempt != SubjectSet():
             yield PolicyIssue(rule.line, "`except` has no effect: overdraft applies to everyone")
 
@@ -136,6 +150,11 @@ class _AccessRuleSummary:
             (place for place, rule in rules if rule.is_allow_rule), _NEVER
         )
         """The position in the policy of the group's first `allow` rule."""
+        self.last_deny_position = max(
+            (place for place, rule in rules if not rule.is_allow_rule), default=-1
+        )
+        self.last_overlapping_deny = -1
+        """The position of the policy's last `deny` rule for any of the group's features."""
         self.catch_all = next(((place, rule) for place, rule in rules if _is_catch_all(rule)), None)
         """The position and rule of the group's first rule that matches everyone at all times."""
         self.catch_all_places: tuple[float, float] = _NEVER, 0

@@ -173,6 +173,12 @@ def test_invalid_policy_is_refused_with_its_line(text, detail):
         ),
         ("- allow: cad\n  for: ann\n- deny: '*'\n  for: everyone", ["nobody at all can use sim"]),
         ("- deny: cad\n  for: ann", []),
+        ("- {allow: cad, for: ann}", ["line 3: `allow` alone keeps nobody out"]),
+        ("- {allow: cad, for: everyone, days: mon}", ["line 3: `allow` alone"]),
+        ("- {deny: cad, for: bob}\n- {allow: cad, for: ann}", ["line 4: `allow` alone"]),
+        ("- {allow: cad, for: ann}\n- {deny: sim, for: bob}", ["line 3: `allow` alone"]),
+        ("- {allow: '*', for: ann}\n- {deny: sim, for: everyone}", []),
+        ("- {allow: cad, for: everyone}", []),
         ("- {overdraft: cad, for: everyone, seats: 0}", []),
         (
             "- {overdraft: cad, for: everyone, except: bob, seats: 0}",
