@@ -1,4 +1,4 @@
-"""Sites: pools that lease their seats from a parent pool (see `docs/operate/sites.rst`).
+"""Sites: pools that lease their seats from a parent pool (see `docs/internals/sites.rst`).
 
 A site's leader runs `uplink`, which asks for seats with the signed `messages`. In `parent`,
 `gateway` authenticates them, and `leasing` answers them from the `catalog`, with the arithmetic in
