@@ -8,11 +8,11 @@ the final say.
 
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Sequence
+from hashlib import blake2s
 from typing import NamedTuple
 
 from licraft.core.log.commands import OfferSeats
 from licraft.server.consensus.replicated_state import ReplicatedState
-from licraft.util.blake2 import blake2s_digest
 
 UNADVERTISED = -1
 """The `SeatOffer.log_index` of a seat that a request knows of without an announcement."""
@@ -34,9 +34,10 @@ class SeatOffer(NamedTuple):
 def make_group_name(*parts: object) -> str:
     """Hash `parts` into a short name for the clients that may share or reuse one seat.
 
-    The parts may include a client's secret, which the name must not reveal.
+    The parts may include a client's secret, which the name must not reveal. All servers of a
+    pool must compute the same name, also during an upgrade.
     """
-    return blake2s_digest(repr(parts).encode(), 8).hex()
+    return blake2s(repr(parts).encode(), digest_size=8).hexdigest()
 
 
 class OfferDirectory:
