@@ -21,6 +21,7 @@ from licraft.schema.servers import Readiness, ServerEntry, ServerList
 from licraft.system.certificates import load_certificate_and_key
 from licraft.system.listeners import open_listening_sockets
 from licraft.system.startup_retry import RETRY_S
+from licraft.util.outgoing_tls import create_private_context
 from licraft.util.portable.accepting import ProtocolServer
 
 _BACKLOG = 1024
@@ -40,7 +41,9 @@ async def respond_while_waiting(settings: Settings) -> None:
         with suppress(SettingsError), ExitStack() as stack:
             context = None
             if tls := settings.api.tls:
-                context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
+                # uvloop accepts only `ssl.SSLContext`, even if `truststore` has replaced it.
+                create = create_private_context if sys.platform == "win32" else ssl.SSLContext
+                context = create(ssl.PROTOCOL_TLS_SERVER)
                 load_certificate_and_key(context, "api.tls", tls.cert, tls.key)
             for sock in await open_listening_sockets("api.listen", *settings.api.listen, _BACKLOG):
                 if sys.platform == "win32":

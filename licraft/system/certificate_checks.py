@@ -19,7 +19,7 @@ from licraft.system.certificates import (
     parse_certificate_chain,
     read_pem,
 )
-from licraft.util.outgoing_tls import create_outgoing_context
+from licraft.util.outgoing_tls import create_outgoing_context, create_private_context
 
 MISSING_ISSUER = "unable to get local issuer certificate"
 """OpenSSL's error for a chain that does not lead to a trusted CA."""
@@ -55,7 +55,7 @@ def check_https_certificate(
     These are only warnings, because a reverse proxy may accept the certificate, and clients may
     trust other CAs than this machine does. Raise SettingsError if the files cannot be loaded.
     """
-    accepting = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    accepting = create_private_context(ssl.PROTOCOL_TLS_SERVER)
     load_certificate_and_key(accepting, "api.tls", cert, key)
     chain = parse_certificate_chain(read_pem("api.tls", "cert", cert))
     if not chain:

@@ -6,7 +6,6 @@ The arguments of `fetch` and its result travel as MessagePack on standard input 
 import faulthandler
 import ssl
 import sys
-from contextlib import suppress
 from typing import Any
 
 import httpx
@@ -54,9 +53,12 @@ def _read_body(response: httpx.Response, max_bytes: int) -> bytes:
     limit = max_bytes if response.is_success else _MAX_ERROR_BYTES
     chunks = response.iter_raw()  # A compressed body could expand beyond any limit.
     body = bytearray()
-    with suppress(() if response.is_success else httpx.TransportError):
+    try:
         while len(body) < limit and (chunk := next(chunks, b"")):
             body += chunk
+    except httpx.TransportError:
+        if response.is_success:
+            raise
     return bytes(body[:limit])
 
 

@@ -4,7 +4,8 @@
 CAs, and before that, it does not accept an issuing CA without its root.
 
 The packages `truststore` and `pip-system-certs` replace `ssl.SSLContext` with a class that always
-trusts the system's CAs, and cannot list them. It is used only where the system's CAs are wanted.
+trusts the system's CAs, and cannot list them. It is used only where the system's CAs are wanted,
+and not for a listener: on Windows, it would reject every client that has no certificate.
 """
 
 from __future__ import annotations

@@ -6,6 +6,7 @@ A test is one row. Each cell works, or raises a ClientError that gives the cause
 import json
 import os
 import shutil
+import ssl
 import subprocess
 import sys
 import threading
@@ -192,6 +193,27 @@ def install_client_with(*packages):
 )
 def test_every_kind_of_seat_works(run_row, program):
     assert run_row(sys.executable, "-c", program) == WORKS
+
+
+SERVER_WITH_TRUSTSTORE_OF_WINDOWS = """
+import runpy, ssl, sys
+
+def verify(context, chain, server_hostname=None):
+    if not chain:
+        raise ssl.SSLCertVerificationError("Peer sent no certificates to verify")
+
+sys.modules["truststore._api"]._verify_peercerts_impl = verify
+runpy.run_module("licraft", run_name="__main__")
+"""
+
+
+def test_a_server_accepts_clients_under_truststore(tmp_path):
+    """On Windows, truststore rejects every peer without a certificate, even on a server's side."""
+    command = [sys.executable, "-c", INJECT + SERVER_WITH_TRUSTSTORE_OF_WINDOWS, "run", "--config"]
+    with https_server(tmp_path, run=lambda config: [*command, str(config)]) as started:
+        context = ssl.create_default_context(cadata=started.ca.cert)
+        with Client(started.url, verify=context) as client, client.checkout("cad") as seat:
+            assert seat.count == 1
 
 
 def test_a_second_interpreter_is_told_why_cryptography_does_not_load(run_row):

@@ -61,7 +61,7 @@ class HttpsServer:
 
 
 @contextmanager
-def https_server(directory: Path, *, tokens: bool = False) -> Iterator[HttpsServer]:
+def https_server(directory: Path, *, tokens: bool = False, run=None) -> Iterator[HttpsServer]:
     now = datetime.now(UTC)
     ca = create_ca("acme", now)
     address = [x509.IPAddress(ipaddress.ip_address("127.0.0.1"))]
@@ -80,7 +80,7 @@ def https_server(directory: Path, *, tokens: bool = False) -> Iterator[HttpsServ
         )
         context = ssl.create_default_context(cadata=ca.cert)
         pool._http[url] = httpx.Client(base_url=url, verify=context, trust_env=False)
-        pool.start()
+        pool.start(run=run)
         pool.wait_ready()
         pool.install({"cad": 100})
         yield HttpsServer(url, ca, now, pool.client)
