@@ -7,6 +7,7 @@ requires no change here.
 import difflib
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, get_args
 
@@ -16,6 +17,7 @@ from pydantic_core import ErrorDetails
 
 from licraft.config.addresses import is_loopback, is_wildcard
 from licraft.config.settings import ConfigSection, Settings
+from licraft.util.strict_yaml import YamlError, read_yaml
 
 LEASES_PER_TTL = 4
 """The minimum ratio of `ttl` to `lease`.
@@ -111,6 +113,12 @@ def _describe_expected_value(error: ErrorDetails) -> str:
     is_decimal = isinstance(given, str) and _DECIMAL_COMMA.fullmatch(given.strip())
     if is_decimal and error["type"] != "extra_forbidden" and not _may_contain_secret(error):
         return f"a decimal point: {given.strip().replace(',', '.')}"
+    if (
+        isinstance(given, str)
+        and not _may_contain_secret(error)
+        and _is_valid_unquoted(path, given)
+    ):
+        return f"{given} without quotes"
     match error["type"]:
         case "missing":
             return _describe_missing_key(path)
@@ -138,6 +146,16 @@ def _describe_expected_value(error: ErrorDetails) -> str:
             return f"a list of entries with the keys {keys}" if keys else "a list"
         case _:
             return error["msg"].removeprefix("Input should be ")
+
+
+def _is_valid_unquoted(path: tuple[int | str, ...], text: str) -> bool:
+    """Return whether a key would accept the number or the boolean that a text spells."""
+    field = _get_fields_at_path(path[:-1]).get(str(path[-1]))
+    with suppress(YamlError, ValidationError):
+        if field and isinstance(value := read_yaml(text), int | float):
+            _make_field_validator(field).validate_python(value)
+            return True
+    return False
 
 
 def _describe_missing_key(path: tuple[int | str, ...]) -> str:

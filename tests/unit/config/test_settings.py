@@ -219,6 +219,15 @@ def test_durations(written, seconds):
         ({"pool": "x" * 65}, "pool: found"),
         ({"server": "../alpha"}, "server: found '../alpha'; expected a name"),
         ({"data_dir": 5}, "data_dir: found 5; expected a path"),
+        (
+            {"borrowing": {"threshold": "0.8"}},
+            "borrowing.threshold: found '0.8'; expected 0.8 without quotes",
+        ),
+        (
+            {"borrowing": {"threshold": "8"}},
+            "borrowing.threshold: found '8'; expected a number above 0",
+        ),
+        ({"witness": "false"}, "witness: found 'false'; expected false without quotes"),
         ({"api": {"listen": "7700"}}, "api.listen: found '7700'; expected host:port"),
         ({"api": {"listen": "127.0.0.1:0"}}, "api.listen: found"),
         ({"api": {"listen": "127.0.0.1:65536"}}, "api.listen: found"),
