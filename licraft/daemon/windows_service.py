@@ -19,7 +19,7 @@ from pathlib import Path
 
 from licraft.provisioning.windows_layout import POOL_DIR, SERVICE_NAME, START_RECORD
 from licraft.util.exit_statuses import USAGE
-from licraft.util.portable.data_files import lock_exclusively
+from licraft.util.portable.data_files import try_lock_data_file
 from licraft.util.portable.orders import RESTART_STATUS, SERVICE_VARIABLE, STOP_STATUS
 from licraft.util.portable.uptime import boot_id
 from licraft.util.python_process import python_command
@@ -117,7 +117,8 @@ def record_start_and_run(supervisor: Supervisor, record: Path) -> None:
 def start_if_missed(start: Callable[[], object]) -> None:
     """Call `start`, unless the service has already run during this boot. Raises OSError."""
     with POOL_DIR.with_suffix(".lock").open("ab") as lock:
-        lock_exclusively(lock.fileno())  # A running setup may be replacing the server's files.
+        if not try_lock_data_file(lock.fileno()):
+            raise BlockingIOError("setup is running, and may be replacing the server's files")
         if not (START_RECORD.exists() and START_RECORD.read_bytes() == boot_id().encode()):
             start()
 

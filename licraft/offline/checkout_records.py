@@ -27,6 +27,7 @@ import time
 from contextlib import suppress
 
 from licraft.offline.storage_directory import state_directory
+from licraft.util.portable.locks import try_lock
 from licraft.util.portable.uptime import boottime, read_boot_id
 
 TYPE_CHECKING = False  # Avoids importing `typing`, which is slow to load.
@@ -285,14 +286,8 @@ def _open_unless_locked(path: str) -> int | None:
 
 
 def _lock(fd: int, *, shared: bool) -> None:
-    if sys.platform == "win32":
-        import msvcrt
-
-        msvcrt.locking(fd, msvcrt.LK_NBLCK, 1)
-    else:
-        import fcntl
-
-        fcntl.flock(fd, (fcntl.LOCK_SH if shared else fcntl.LOCK_EX) | fcntl.LOCK_NB)
+    if not try_lock(fd, shared=shared):
+        raise BlockingIOError("another process has locked the record")
 
 
 def _remove_and_close(path: str, fd: int) -> None:

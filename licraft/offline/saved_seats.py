@@ -25,7 +25,6 @@ Processes and threads, in Python and in C, follow two rules:
 
 from __future__ import annotations
 
-import errno
 import glob
 import os
 import sys
@@ -63,6 +62,7 @@ from licraft.schema.checkouts import FeatureCount
 from licraft.schema.offline import MAX_OFFLINE_SEATS
 from licraft.util.atomic_files import PRIVATE, atomic_write, fsync_directory
 from licraft.util.clock import Clock, SystemClock, format_timestamp
+from licraft.util.portable.locks import try_lock
 
 RETURNED = ".returned"
 GIVEN_BACK = "it was given back"
@@ -76,8 +76,6 @@ _SEAT_MODE = 0o666 if sys.platform == "win32" else PRIVATE
 """On Windows, a seat's file has the permissions of its directory, as in the C client."""
 _MAKE_WRITABLE = "make this directory writable"
 _USE_ANOTHER = "set LICRAFT_OFFLINE to use another directory"
-_LOCK_BUSY_ERRNOS = (errno.EWOULDBLOCK, errno.EACCES, errno.EDEADLK)
-"""The `errno` values which mean that another process holds a lock."""
 
 
 class ActivationState(Struct, omit_defaults=True, frozen=True):
@@ -566,21 +564,13 @@ def _try_lock(file: IO[bytes]) -> IO[bytes] | None:
 
     Raises OSError on failure.
     """
+    is_locked = False
     try:
-        if sys.platform == "win32":
-            import msvcrt
-
-            msvcrt.locking(file.fileno(), msvcrt.LK_NBLCK, 1)
-        else:
-            import fcntl
-
-            fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
-    except OSError as error:
-        file.close()
-        if error.errno not in _LOCK_BUSY_ERRNOS:
-            raise
-        return None
-    return file
+        is_locked = try_lock(file.fileno())
+    finally:
+        if not is_locked:
+            file.close()
+    return file if is_locked else None
 
 
 def _unlock_file(file: IO[bytes]) -> None:

@@ -1,6 +1,5 @@
 """Where setup keeps its files, and the choices that it remembers."""
 
-import errno
 import os
 import sys
 import time
@@ -25,7 +24,7 @@ from licraft.provisioning.pool_directory import (
 )
 from licraft.provisioning.pool_files import DEFAULT_SERVER_NAMES
 from licraft.util.atomic_files import fsync_directory, write_atomically
-from licraft.util.portable.data_files import lock_exclusively, open_data_file, rename_data_file
+from licraft.util.portable.data_files import open_data_file, rename_data_file, try_lock_data_file
 from licraft.util.portable.durability import sync_closed_file
 
 _LOCK_POLL_S = 0.2
@@ -131,9 +130,9 @@ class Layout:
         self.pool.parent.mkdir(parents=True, exist_ok=True)
         descriptor = open_data_file(self._lock_path, os.O_WRONLY | os.O_CREAT)
         try:
-            if not _try_lock(descriptor):
+            if not try_lock_data_file(descriptor):
                 print_message("waiting for another `licraft setup` to finish")
-                while not _try_lock(descriptor):
+                while not try_lock_data_file(descriptor):
                     time.sleep(_LOCK_POLL_S)  # A blocking lock on Windows gives up after 10 s.
             yield
         finally:
@@ -155,23 +154,13 @@ else:
     SYSTEM_MARKER_DIR = Path("/var/lib/licraft-marker")
 
 
-def _try_lock(descriptor: int) -> bool:
-    try:
-        lock_exclusively(descriptor)
-    except OSError as error:
-        if error.errno not in (errno.EWOULDBLOCK, errno.EACCES):
-            raise
-        return False
-    return True
-
-
 def is_locked(path: Path) -> bool:
     """Return whether another process holds a lock file."""
     if not path.exists():
         return False
     descriptor = open_data_file(path, os.O_WRONLY)
     try:
-        return not _try_lock(descriptor)
+        return not try_lock_data_file(descriptor)
     finally:
         os.close(descriptor)
 
