@@ -1,1 +1,1 @@
-"""Alert definitions: codes, duplicate detection and compatibility with older releases."""
+"""Alert definitions: codes and duplicate detection."""

@@ -87,6 +87,7 @@ CODES: dict[str, AlertType] = {
             "is not a member of the pool",
             "have different lists of servers",
             "runs an older release of licraft",
+            "runs a release of licraft before 1.2",
         ),
         description="The other servers reject this server's connections. If it is not a member, "
         "it was removed or was never added. If the lists of servers differ, correct "
@@ -161,8 +162,8 @@ CODES: dict[str, AlertType] = {
         "info",
         messages=("still runs under the rules of an older release",),
         description="The servers that the alert names run an older release, or have never started. "
-        "Upgrade, start or remove them. Until then, some license terms are refused or not fully "
-        "enforced (see :ref:`compatibility`). This alert is expected during a rolling upgrade, "
+        "Upgrade, start or remove them. Until then, the new release's fixes do not all "
+        "apply (see :ref:`compatibility`). This alert is expected during a rolling upgrade, "
         "and becomes a warning after a day.",
     ),
     "server_removed": AlertType(
@@ -576,13 +577,6 @@ CODES: dict[str, AlertType] = {
         messages=("the mail server is rejecting some notification recipients",),
         description="To see the reason, send a test notification or read the server's log.",
     ),
-    "notifications_failing": AlertType(
-        "notices",
-        "warning",
-        "licraft notify",
-        local=True,
-        description="A notification channel is failing on a server older than 0.4.",
-    ),
     # Licenses, seats and the policy
     "no_license": AlertType(
         "licenses",
@@ -899,12 +893,10 @@ CODES: dict[str, AlertType] = {
         "warning",
         description="There is an alert that only administrators can see.",
     ),
-    # An alert text from an earlier release that matches no other code
+    # An alert that a release before 0.4 stored as text only
     "other": AlertType(
         "files",
         "warning",
-        identity=("key",),
-        local=True,
-        description="A server older than 0.4 sent an unrecognized alert.",
+        description="A release before 0.4 recorded this alert. The pool discards it shortly.",
     ),
 }

@@ -5,7 +5,6 @@ from collections.abc import Sequence
 from msgspec.structs import replace
 
 from licraft.alerts.alerts import deduplicate_alerts, make_alert, needs_attention
-from licraft.alerts.legacy_alerts import alerts_in_pool_view
 from licraft.schema.pool import Concern, PoolView
 from licraft.schema.servers import ServerView
 
@@ -53,7 +52,8 @@ def collect_health_items(pool: PoolView) -> list[Concern]:
     The list has the items that the responding server reports, plus one if the pool has no leader,
     one for each server that is not up, and advice on the number of servers.
     """
-    found = list(alerts_in_pool_view(pool))
+    # Guests get only a line of text, which says that there is a warning.
+    found = list(pool.concerns or (make_alert("admin_warning", line) for line in pool.trouble))
     if is_electing_leader(pool):
         found.append(make_alert("leader_changing", "the servers are electing a leader"))
     elif pool.leader is None:

@@ -3,7 +3,6 @@
 import asyncio
 import hashlib
 import hmac
-import zlib
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from enum import Enum
@@ -178,14 +177,9 @@ class AccessControl:
         return _build_not_authorized_error(401, detail)
 
     def _check_fingerprint(self, fingerprint: bytes) -> Problem:
-        """Reject a request, and say whether it would succeed with the fingerprint's token.
-
-        The C client of 1.0 sends a CRC-32 if it was built without cryptography. That cannot match
-        a personal token, of which the pool has only the SHA-256.
-        """
+        """Reject a request, and say whether it would succeed with the fingerprint's token."""
         shared = (*self._client_headers, *self._admin_headers)
         known = [digest[:8] for digest in (*map(_token_sha256, shared), *self._administrators)]
-        known += [f"{zlib.crc32(header.partition(b' ')[2]):08x}" for header in shared]
         if _matches_any_header(fingerprint, tuple(each.encode() for each in known)):
             return _build_not_authorized_error(401, SEND_TOKEN)
         detail = (

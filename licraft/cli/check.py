@@ -10,7 +10,6 @@ from pathlib import Path
 import click
 import msgspec
 
-from licraft.alerts import legacy_alerts
 from licraft.alerts.alerts import (
     alert_identity_key,
     alert_type_of,
@@ -26,7 +25,7 @@ from licraft.cli.common.connection.waiting_servers import find_waiting_servers
 from licraft.cli.common.parameters.options import PoolOptions, with_pool_options
 from licraft.cli.common.terminal.errors import DENIED, OK, UNAVAILABLE, CommandError
 from licraft.cli.common.terminal.output import print_json, sanitize_for_terminal
-from licraft.errors import ClientError, LicraftError, PoolUnavailable
+from licraft.errors import LicraftError, PoolUnavailable
 from licraft.offline.storage_directory import offline_directory
 from licraft.schema.pool import Concern, PoolView
 from licraft.util.atomic_files import write_atomically
@@ -160,19 +159,12 @@ def _collect_server_alerts(
     for server, view in zip(others, views, strict=True):
         if isinstance(view, PoolView):
             found += collect_alerts(view)
-        elif not _is_relay_unsupported(view):
+        else:
             text = f"server {server.name} is unreachable from this machine: {view}"
             unreachable.append(
                 make_alert("server_unreachable", text, server.name, detail=str(view))
             )
     return seen, found, unreachable
-
-
-def _is_relay_unsupported(error: LicraftError) -> bool:
-    """Return whether a request failed because a server of an earlier release cannot relay it."""
-    return isinstance(error, ClientError) and (
-        error.cause == "old_servers" or error.code == "not_found"
-    )
 
 
 def _fetch_pool_view(pool_options: PoolOptions) -> PoolView | LicraftError:
@@ -195,14 +187,7 @@ def _load_reported_alerts(path: Path) -> list[Concern]:
     Return an empty list if the state file is unreadable.
     """
     with suppress(OSError, ValueError, msgspec.MsgspecError):
-        entries = msgspec.json.decode(path.read_bytes(), type=list[Concern | str])
-        # Earlier releases stored lines of text, and marked advice with `* `.
-        return [
-            legacy_alerts.parse_legacy_alert(entry.removeprefix("* "))
-            if isinstance(entry, str)
-            else entry
-            for entry in entries
-        ]
+        return msgspec.json.decode(path.read_bytes(), type=list[Concern])
     return []
 
 

@@ -73,8 +73,7 @@ MIN_MAX_TTL_S = 30
 MAX_MAX_TTL_S = 7 * 86_400
 MAX_GRACE_DAYS = 365
 LIMIT_FIELDS = ("max_ttl", "no_write_off", "grace_days")
-"""The signed fields that servers before state version `LIMITS_SINCE` reject."""
-LIMITS_SINCE = 4
+"""The signed fields that servers before 0.4 reject."""
 KEY_ID_SUFFIX = re.compile(r":key-[0-9a-f]{4}$")
 """Matches the suffix that is appended to the ID of a code when it is reissued with a new key."""
 RENEWAL_ID_SUFFIX = re.compile(r"(:[0-9]{4}-[0-9]{2}-[0-9]{2})?(:key-[0-9a-f]{4})?$")

@@ -10,7 +10,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from itertools import accumulate
 
 from licraft.policies.policy import Policy, PolicyIssue
-from licraft.policies.rule import VERB_MIN_STATE_VERSION, PolicyRule, split_names
+from licraft.policies.rule import PolicyRule, split_names
 from licraft.policies.rule_index import RuleGroup
 from licraft.policies.schedule import ALWAYS
 from licraft.policies.subjects import MAX_SPELLING_HINTS, SubjectSet, suggest_similar_name
@@ -109,21 +109,6 @@ def _list_closing_rules(policy: Policy, feature: str) -> list[PolicyRule]:
         if _is_catch_all(rule):
             return rules[: place + 1]
     return []
-
-
-def find_unsupported_rules(policy: Policy, servers: Mapping[str, int]) -> Iterator[PolicyIssue]:
-    """Yield a warning for each rule type that some servers are too old to enforce.
-
-    `servers` maps each server's name to the newest version of the replicated state's format that it
-    supports.
-    """
-    for verb in sorted(policy.rule_types & VERB_MIN_STATE_VERSION.keys()):
-        if old := sorted(
-            name for name, knows in servers.items() if knows < VERB_MIN_STATE_VERSION[verb]
-        ):
-            line = next(rule.line for rule in policy.rules if rule.verb == verb)
-            detail = f"servers of an earlier release ignore `{verb}`: upgrade {', '.join(old)}"
-            yield PolicyIssue(line, detail)
 
 
 def _find_unknown_features(policy: Policy, seats: Mapping[str, int]) -> Iterator[PolicyIssue]:

@@ -24,8 +24,6 @@ EACH_VERSION = "each"
 DEFAULT_PRIORITY = 100
 """The queue priority of clients that no `priority` rule matches."""
 MAX_PRIORITY = 999
-VERB_MIN_STATE_VERSION = {"max_time": 4, "self_release": 4}
-"""The state version that introduced each newer verb. Older releases ignore rules with that verb."""
 _DEFAULT_WARNING_S = 15 * 60.0
 _MAX_SAY_CHARS = 200
 _MAX_TIME_S = 366 * 86_400.0

@@ -12,7 +12,7 @@ BUSY = "busy"
 _REASONS = {
     NO_CONTACT: "no contact",
     NO_RESPONSE: "no response in time",
-    OLD_RELEASE: "the site or a server of this pool runs an older release",
+    OLD_RELEASE: "the site runs an older release",
     BUSY: "too many requests for sites, so try again shortly",
 }
 

@@ -267,10 +267,9 @@ class ClientComponents:
     ) -> None:
         """Build the components that obtain seats for an admitted request, and check them in."""
         grants = seats.grants
-        self._checkin_processor = checkin_processor = CheckinProcessor(
+        self._checkin_processor = CheckinProcessor(
             context,
             grants,
-            seats.ledger_sync,
             seats.peer_checkouts,
             self.seat_modes,
             self.quota_claimer,
@@ -282,7 +281,6 @@ class ClientComponents:
             seats.mover,
             self.responses,
             self.seat_modes,
-            checkin_processor,
             self.quota_claimer,
         )
         self.demand_publisher = DemandPublisher(context, grants, self.code_selector, leased_seats)

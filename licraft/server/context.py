@@ -52,6 +52,12 @@ class ServerContext:
         """Return the Raft engine's status, including the current leader and the connected peers."""
         return self.engine.status()
 
+    def list_started_peers(self) -> list[str]:
+        """Return the connected peers that have entered service at least once, sorted by name."""
+        servers = self.state.servers
+        connected = self.raft_status().connected & servers.keys()
+        return sorted(name for name in connected if servers[name].starts)
+
     def check_pool_formed(self) -> Problem | None:
         """Return an error while the state is still empty, so that nothing is judged against it."""
         if self.state.is_formed:

@@ -127,16 +127,12 @@ class ServerDrainer:
             await asyncio.sleep(tick_s)
 
     def _redistribute_seats(self) -> None:
-        """Propose moving seats so that each server has its target number again.
-
-        During a rolling upgrade, do nothing until all servers support that Raft command.
-        """
+        """Propose moving seats so that each server has its target number again."""
         state = self._grants.state
-        if state.version >= Redistribute.SINCE:
-            self._needs_redistribution = False
-            features = state.table.features.values()
-            if len(state.voters) > 1 and any(seats.has_server_below_target for seats in features):
-                self._context.proposer.try_commit_once(Redistribute())
+        self._needs_redistribution = False
+        features = state.table.features.values()
+        if len(state.voters) > 1 and any(seats.has_server_below_target for seats in features):
+            self._context.proposer.try_commit_once(Redistribute())
 
     async def _transfer_leadership(self) -> None:
         for name in self._leadership_candidates():

@@ -391,7 +391,6 @@ class LicenseServer:
             self.clients.quota_claimer.tick()
         if has_lease and not self.grants.is_recovering:
             self.clients.place_backfill.tick()
-            self.clients.proof_issuer.recount_if_license_changed()
         self.clients.seat_modes.tick(drains=self.lease.draining)
         self.clients.job_steps.tick()
         self.clients.bookings.tick(is_leader=status.leads and may_grant)

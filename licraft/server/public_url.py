@@ -25,10 +25,5 @@ class PublicUrlPublisher:
         context = self._context
         url = context.reloadable.public_url
         own = context.state.servers.get(context.name)
-        if (
-            own is not None
-            and own.public_url != url
-            and context.state.version >= SetPublicUrl.SINCE
-            and self._timer.start_if_due(context.now())
-        ):
+        if own is not None and own.public_url != url and self._timer.start_if_due(context.now()):
             context.proposer.submit(SetPublicUrl(context.name, url))

@@ -5,7 +5,7 @@ server, so `draining` moves its seats, clients and leadership. Recording the rol
 it from a drain: a witness is left out of the server list for clients, and is not an alert.
 """
 
-from licraft.core.log.commands import Drain, SetWitness
+from licraft.core.log.commands import SetWitness
 from licraft.server.consensus.background_tasks import IntervalTimer
 from licraft.server.consensus.server_lease import ServerLease
 from licraft.server.context import ServerContext
@@ -22,21 +22,11 @@ class WitnessPublisher:
         self._timer = IntervalTimer(_RETRY_S)
 
     def tick(self) -> None:
-        """Propose the role if the pool has recorded a different one.
-
-        Until all servers support `SetWitness`, a witness drains itself instead.
-        """
+        """Propose the role if the pool has recorded a different one."""
         context = self._context
         me = self._lease.member
         wanted = self._lease.is_witness
         if me is None or me.removing or me.witness == wanted:
             return
-        command: SetWitness | Drain
-        if context.state.version >= SetWitness.SINCE:
-            command = SetWitness(me.name, wanted)
-        elif self._lease.is_up and not me.drained:
-            command = Drain(me.name, True)
-        else:
-            return
         if self._timer.start_if_due(context.now()):
-            context.proposer.try_commit_once(command)
+            context.proposer.try_commit_once(SetWitness(me.name, wanted))

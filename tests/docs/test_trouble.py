@@ -56,7 +56,6 @@ def contains_quote(quote: str, source_text: str) -> bool:
 
 def test_every_quoted_message_exists_in_the_source() -> None:
     source = sorted((ROOT / "licraft").rglob("*.py"))
-    source.remove(ROOT / "licraft/alerts/legacy_alerts.py")  # Texts of earlier releases.
     literals = (string_literals(path.read_text("utf-8")) for path in source if path != ALERT_TABLE)
     source_text = "\n".join([*literals, *(alert_type.fix for alert_type in CODES.values())])
     quoted = quoted_messages((ROOT / "docs/operate/troubleshooting.rst").read_text("utf-8"))

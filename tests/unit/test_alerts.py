@@ -1,111 +1,14 @@
-"""The identity of alerts, and their translation to and from the text of earlier releases."""
+"""The identity of alerts, and when they are sent again."""
 
 import pytest
-from msgspec.structs import replace
 
-from licraft.alerts import legacy_alerts
 from licraft.alerts.alerts import (
     alert_identity_key,
     has_escalated,
     make_alert,
     multi_feature_alert_params,
-    reporting_servers,
 )
 from licraft.alerts.codes import CODES
-
-EXPIRES = "cad (20 seats), 3dcad (1 seats): expires on 2027-01-07, {}, at the end of the day (UTC)"
-EXPIRES_KEY = "cad (N seats), N (N seats): expires on N, soon, at the end of the day (UTC)"
-
-# Lines as release 94bd2dce writes them, their keys there, and their identity now.
-OLD_LINES = [
-    (
-        "server 1a is down: its disk was nearly full; its seats are kept for it",
-        "server 1a is down",
-        "server_down/1a",
-    ),
-    (
-        "server beta grants nothing for another 41 s: its record was lost",
-        "server beta grants nothing for another N s: its record was lost",
-        "server_recovering/beta",
-    ),
-    (EXPIRES.format("in 15 days"), EXPIRES_KEY, "license_expiry//2027-01-07"),
-    (EXPIRES.format("tomorrow"), EXPIRES_KEY, "license_expiry//2027-01-07"),
-    (
-        "a, b, c, d, e and 7 more: expired on 2027-01-07: ask the vendor for a new code",
-        "a, b, c, d, e and N more: expired on N: ask the vendor for a new code",
-        "license_expiry//2027-01-07",
-    ),
-    (
-        "cad over by 2, sim at beta over by 1: falling as seats come back",
-        "cad over by N, sim at beta over by N: falling as seats come back",
-        "seats_over",
-    ),
-    (
-        "1 seat of 2dcad may be used beyond the license until 2027-01-07: what ann on pc had"
-        " offline was written off",
-        "1 seat of N may be used beyond the license until N: what ann on pc had offline was"
-        " written off",
-        "seats_written_off/2dcad/ann on pc/2027-01-07",
-    ),
-    (
-        "policy 3 reserves 5 seats of cad, of 2: its last reservations get what is left",
-        "policy N reserves N seats of cad, of N: its last reservations get what is left",
-        "policy_overbooked",
-    ),
-    (
-        "policy 3, line 7: no effect, and 2 more",
-        "policy N, line N: no effect, and N more",
-        "policy_problem//3",
-    ),
-    (
-        "alpha and beta, gamma have different access tokens: give all servers the same files, and"
-        " reload them",
-        "servers have different access tokens: give all servers the same files, and reload them",
-        "tokens_differ",
-    ),
-    (
-        "server beta: the authority in `peer_tls.ca` expires on 2027-01-18: give it a new one",
-        "server beta: the authority in `peer_tls.ca` expires on N: give it a new one",
-        "ca_expiry",
-    ),
-    (
-        "server beta: license file /etc/a.lic was not installed: line 2: odd",
-        "server beta: license file /etc/a.lic was not installed: line N: odd",
-        "license_file_rejected/beta/%2Fetc%2Fa.lic",
-    ),
-    (
-        "full for long: cad for 2h in a day; `licraft report usage` says how many seats to buy",
-        "advice: full for long",
-        "often_full",
-    ),
-]
-
-
-@pytest.mark.parametrize(("line", "old_key", "identity"), OLD_LINES)
-def test_an_old_line_is_translated_in_both_directions_whatever_the_text(line, old_key, identity):
-    concern = replace(legacy_alerts.parse_legacy_alert(line), text="reworded")
-    assert alert_identity_key(concern) == identity
-    assert (legacy_alerts.legacy_text(concern), legacy_alerts.legacy_key(concern)) == (
-        line,
-        old_key,
-    )
-
-
-def test_an_unknown_old_line_keeps_its_identity_while_its_numbers_change():
-    one, other = (legacy_alerts.parse_legacy_alert(f"server beta: {n} odd things") for n in (3, 12))
-    assert (
-        alert_identity_key(one)
-        == alert_identity_key(other)
-        != alert_identity_key(legacy_alerts.parse_legacy_alert("server beta: 3 other things"))
-    )
-    assert reporting_servers(one) == {"beta"}
-
-
-def test_a_new_alert_keeps_its_identity_when_an_old_leader_has_stored_it():
-    concern = make_alert("reload_failed", "odd [x]", "beta", step="a/b] [c", detail="odd")
-    assert alert_identity_key(
-        legacy_alerts.parse_legacy_alert(legacy_alerts.legacy_text(concern))
-    ) == alert_identity_key(concern)
 
 
 def test_only_subjects_and_identifying_parameters_distinguish_alerts():

@@ -6,6 +6,7 @@ Seat holders are not used as labels, because each would create a time series.
 """
 
 import asyncio
+import re
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from datetime import date
@@ -19,7 +20,7 @@ from prometheus_client.metrics_core import (
 )
 
 from licraft import __version__
-from licraft.alerts import alerts, legacy_alerts
+from licraft.alerts import alerts
 from licraft.api.metrics.disk_metrics import collect_disk_metrics
 from licraft.api.metrics.site_metrics import (
     collect_parent_metrics,
@@ -77,6 +78,10 @@ async def render_metrics(server: LicenseServer) -> str:
             await asyncio.sleep(0)
             text.add(collect_site_metrics(server.state, sites[first : first + _SITES_PER_BATCH]))
     return str(text)
+
+
+_NUMBER = re.compile(r"(?<!\Aserver )(?<=[ (])[0-9](?:[\w.:-]*\w)?")
+"""Matches a number, date or address in an alert's text, but not a server's name."""
 
 
 class _MetricsTextBuilder:
@@ -172,7 +177,7 @@ def _collect_alert_metrics(server: LicenseServer) -> Iterator[Metric]:
     by_text = GaugeMetricFamily(
         "licraft_trouble", "1 for each alert text, with numbers replaced by N", labels=["trouble"]
     )
-    for key in dict.fromkeys(map(legacy_alerts.legacy_key, found)):
+    for key in dict.fromkeys(_NUMBER.sub("N", alert.text) for alert in found):
         by_text.add_metric([key], 1)
     yield by_text
 

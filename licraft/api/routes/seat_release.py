@@ -73,8 +73,7 @@ ROUTES: tuple[Route, ...] = (
         summary="Release one of your own checkouts, if the policy allows it",
         details="The request is idempotent. The seats become free when the holder has been "
         "notified or its `ttl` has expired. The `cause` of a 403 is no_rule or "
-        "other_user, and that of a 409 is shared, `booked`, `offline`, old_servers "
-        "or too_many.",
+        "other_user, and that of a 409 is shared, `booked`, `offline` or too_many.",
         handler=lambda server, body, _: server.admin.self_release.release(body),
         request=ReleaseRequest,
         responses={202: OwnSeat},

@@ -62,7 +62,7 @@ async def _reload_server(
     """Make a server reload its configuration files.
 
     If the request has the `report` parameter, respond with the result of each step. Otherwise
-    respond with 204 on success, as older releases do, or with 409 if a step failed.
+    respond with 204 on success, or with 409 if a step failed.
     """
     report = await server.admin.process_control.reload(parameters["server"])
     if isinstance(report, Problem):
@@ -112,7 +112,7 @@ ROUTES: tuple[Route, ...] = (
         path="/v1/priority",
         access=AccessLevel.ADMIN,
         summary="Change the leader priority list permanently; idempotent",
-        details="Returns 409 for a witness, or if the pool has servers of earlier releases.",
+        details="Returns 409 for a witness.",
         handler=lambda server, body, _: server.admin.change_handlers.set_leader_priority(
             body.servers
         ),

@@ -389,8 +389,6 @@ def _error_from_response(url: str, status: int, body: bytes) -> LicraftError:
     if isinstance(found, RetryableFailure):
         return PoolUnavailable(f"{url}: {found.detail}")
     assert isinstance(found, LicraftError)
-    if getattr(found, "cause", "") == "old_servers":  # Requests cannot be relayed to those.
-        return PoolUnavailable(f"{url}: {found}")
     return found
 
 

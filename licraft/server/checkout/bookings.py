@@ -24,7 +24,6 @@ from licraft.core.prices import Product
 from licraft.core.rules.quota import awaits_policy_recount
 from licraft.core.seats.ledger import LedgerCheckout
 from licraft.core.seats.pool_held_seats import (
-    ACTIVITY_SINCE,
     Booking,
     CheckoutsToBook,
     HoldEndReason,
@@ -332,16 +331,11 @@ class BookingManager:
             denial = denial or await self._commit_change(job, booking, seats, until_s, request)
             if denial is not None:
                 return denial.status, denial
-        elif self._records_activity(booking) and (
-            booking.last_active_s + CONFIRM_INTERVAL_S <= self._state.time_s
-        ):
+        elif booking.is_held and (booking.last_active_s + CONFIRM_INTERVAL_S <= self._state.time_s):
             # The request has succeeded even if this confirmation is not committed.
             confirm = ChangeBooking(self._context.name, job, booking.index)
             await self._committer.commit(job, confirm)
         return 200, self._build_view(job, booking)
-
-    def _records_activity(self, booking: Booking) -> bool:
-        return booking.is_held and self._state.version >= ACTIVITY_SINCE
 
     def _validate_change(
         self, job: str, booking: Booking, features: dict[str, int], until_s: int | None
@@ -541,7 +535,7 @@ class BookingManager:
             public_client_info(booking.client),
             format_timestamp(booking.until_s),
             format_known_time(booking.from_s),
-            format_timestamp(booking.last_active_s) if self._records_activity(booking) else UNSET,
+            format_timestamp(booking.last_active_s) if booking.is_held else UNSET,
         )
 
     def _describe_feature(self, job: str, name: str, count: int) -> BookedFeature:

@@ -5,7 +5,7 @@ sends it to any server.
 `FailoverHandler.heartbeat` uses the token to find the server that owns the checkout.
 
 * If the owner is up, the heartbeat is forwarded to it (see `heartbeat_forwarding`).
-* If it is up but silent, draining or of an earlier release, it is asked to hand the checkout over.
+* If it is up but silent or draining, it is asked to hand the checkout over.
 * If the owner is down, this server adopts the checkout once the client confirms that it is valid.
 * If the owner's seats were reclaimed, the heartbeat is converted into a request for new seats.
 

@@ -37,7 +37,6 @@ FORWARD_RPC: Rpc[list[CheckoutHeartbeat], list[HeartbeatResult | None]] = Rpc(
     b"heartbeats:",
     msgpack_codec(list[CheckoutHeartbeat]),
     msgpack_codec(list[HeartbeatResult | None]),
-    since=4,
     flushes_ledger=True,
 )
 """Renews checkouts at their server. A result is None if that server cannot renew the checkout."""

@@ -56,7 +56,7 @@ class HoldCommitter:
     def mention_pending(self, id: str, denial: Problem) -> Problem:
         """Add to a retry's denial that an earlier attempt is undecided, if one is.
 
-        Clients of earlier releases report only the last error.
+        A client may report only the last error.
         """
         if id not in self._pending.values():
             return denial

@@ -22,17 +22,16 @@ from dataclasses import replace
 from msgspec import structs
 
 from licraft.core.command_outcomes import CommandEffect, DenialCode
-from licraft.core.counting import admission
 from licraft.core.counting.proposed_claim import ProposedClaim
 from licraft.core.licenses.editions import SHARE
 from licraft.core.licenses.license import LicenseCode
-from licraft.core.licenses.license_terms import COUNTS_TERMS_SINCE, parse_terms
+from licraft.core.licenses.license_terms import parse_terms
 from licraft.core.licenses.licensed_prices import LicensedPrice
 from licraft.core.log.commands import ClaimQuota
 from licraft.core.pool.state import PoolState
 from licraft.core.seats.ledger import LedgerCheckout
 from licraft.core.seats.pool_held_seats import is_step_checkout
-from licraft.core.seats.quota import COVERS_HOLDERS_SINCE, QuotaClaim
+from licraft.core.seats.quota import QuotaClaim
 from licraft.schema.checkouts import (
     HeartbeatResult,
 )
@@ -65,10 +64,10 @@ from licraft.server.seats.tokens import decode_trusted_token
 
 _COMMIT_RETRY_DELAY_S = 0.05
 _RETRY_S = 1.0
+_UNITS_PROOF_VERSION = 4
+"""From this version on, a product's proof includes what was paid."""
 _NONCE_CACHE_SLACK = 1000
 """The nonce cache is not pruned until it has at least this many entries."""
-_UNITS_MIN_VERSION = 5
-"""Servers of earlier state versions would drop the units' code from a proof that they relay."""
 _NO_CLAIM = QuotaClaim((), "", 0)
 
 type _Seats = LedgerCheckout | TokenFields
@@ -121,7 +120,6 @@ class ProofIssuer:
         self._code_selector = code_selector
         self._first_nonces: dict[str, tuple[str, LedgerCheckout]] = {}
         """For each proved checkout, by id: the nonce of its first proof, and the checkout."""
-        self._last_license_state: tuple[object, ...] = ()
 
     @property
     def _state(self) -> PoolState:
@@ -131,10 +129,6 @@ class ProofIssuer:
     def has_issued_proof(self) -> bool:
         """Whether any checkout has received a proof since the server started."""
         return bool(self._first_nonces)
-
-    def _shows_units(self, version: int) -> bool:
-        """Return whether this version of a product's proof includes what was paid."""
-        return version >= 4 and self._state.version >= _UNITS_MIN_VERSION
 
     # -- checkouts --------------------------------------------------------------------------
 
@@ -164,7 +158,7 @@ class ProofIssuer:
             asked, "granted", checkout.id, feature, count, round(ttl_s * 1000), shown.code_signature
         )
         version = proof_version(nonce)
-        shows_units = product is not None and self._shows_units(version)
+        shows_units = product is not None and version >= _UNITS_PROOF_VERSION
         if shows_units:
             seats = add_payment(seats, group.code_signature, checkout.units)
         proof = self._proof_signer.sign_proof(nonce, version, (seats,))
@@ -276,14 +270,8 @@ class ProofIssuer:
             return None
         if may_succeed:
             return self._pricing.find_successor(seats.feature, seats.product, vendors)
-        has_claim = self._state.version >= admission.SINCE
         return self._pricing.find_proving_price(
-            seats.feature,
-            seats.count,
-            seats.product,
-            vendors,
-            is_held=is_step_checkout(seats.id) and not has_claim,
-            id=seats.id if has_claim else "",
+            seats.feature, seats.count, seats.product, vendors, is_held=False, id=seats.id
         )
 
     def _remember_first_nonce(self, checkout: LedgerCheckout, nonce: str) -> str:
@@ -405,7 +393,7 @@ class ProofIssuer:
         seats = ProvedSeats(
             asked, result.status, result.id, *fields.requested, round(ttl_s * 1000), signature
         )
-        if fields.product is not None and shown and group and self._shows_units(nonce.version):
+        if fields.product is not None and shown and group and nonce.version >= _UNITS_PROOF_VERSION:
             result.units_license_code = codes.add(group.code)
             seats = add_payment(seats, group.code_signature, 0)
         return seats
@@ -416,24 +404,6 @@ class ProofIssuer:
         return self._grants.ledger.get(result.id) if is_local else None
 
     # -- quota claims for proved seats --------------------------------------------------------
-
-    def recount_if_license_changed(self) -> None:
-        """After a license change, count the checkouts with proofs against the vendor's seats.
-
-        If the new license has only some of a feature's seats from the client's vendor, the pool
-        must not issue license proofs for more than that many seats. Checkouts that already have a
-        proof then need a quota claim, which this method proposes. From state version 4 on, the
-        pool's recount does that.
-        """
-        state = self._state
-        seen = state.license, state.pool_day, state.version
-        if self._last_license_state == seen or state.version >= COUNTS_TERMS_SINCE:
-            return
-        self._last_license_state = seen
-        for nonce, checkout in self._first_nonces.values():
-            if self._grants.ledger.get(checkout.id) is checkout:
-                fields = decode_trusted_token(checkout.token)
-                self._propose_claim_if_room(checkout, fields, ParsedNonce(nonce))
 
     def _propose_claim_if_room(
         self, checkout: LedgerCheckout, fields: TokenFields, nonce: ParsedNonce
@@ -495,7 +465,7 @@ class ProofIssuer:
         if seats is None or selection.provable is None or selection.demand is None:
             is_needed = provable.needs_counting and not claim.proved
             has_one_key = code_filter.vendors and len(provable.signers) == 1
-            if has_one_key and state.version >= COVERS_HOLDERS_SINCE:
+            if has_one_key:
                 new = replace(new, signer=provable.signers[0])  # A site must keep that key's seat.
             new.provable = tuple((key, group.seats) for key, group in provable.groups.items())
             return new.to_command(self._server) if is_needed else None

@@ -32,7 +32,6 @@ from licraft.core.rules.quota import awaits_policy_recount
 from licraft.core.seat_distribution import MAX_SEATS
 from licraft.core.seats.borrow_types import BorrowReason
 from licraft.core.seats.pool_held_seats import HoldEndReason, HoldLimits, HoldPurpose, PoolHeldSeats
-from licraft.core.seats.quota import COVERS_HOLDERS_SINCE
 from licraft.offline.fingerprint import is_same_machine
 from licraft.policies.policy import QuotaDemand
 from licraft.policies.rule import PolicyRule
@@ -92,8 +91,6 @@ _RESPONSE_TIMEOUT_S = 10.0
 _RELEASE_TIMEOUT_S = 0.5
 _OFFLINE_RULE_CODES = (DenialCode.EXCLUDED, DenialCode.LIMIT_REACHED, DenialCode.NOT_LICENSED)
 """The denials that can come from the rules for offline use, which no checkout has recorded."""
-_FINGERPRINT_MIN_VERSION = 3
-"""The first state version in which `PoolHeldSeats.held_for` stores the machine fingerprint."""
 
 type CheckoutFunction = Callable[
     [SeatRequest, CodeFilter], CheckoutResult | Awaitable[CheckoutResult]
@@ -288,9 +285,9 @@ class OfflineCheckoutHandler:
         return problem.status, problem
 
     def _list_own_classes(self, holding: PoolHeldSeats) -> tuple[int, ...] | None:
-        """Return the classes of the holder's named places, if the state machine compares them."""
+        """Return the classes of the holder's named places."""
         found = list_own_classes(self._state, [holding.feature], holding.client.user)
-        return found[0] if found and self._state.version >= COVERS_HOLDERS_SINCE else None
+        return found[0] if found else None
 
     async def _take_offline(
         self,
@@ -388,7 +385,7 @@ class OfflineCheckoutHandler:
         For a feature's own seats, the state machine records that key.
         """
         provable = self._code_selector.select(request.feature, code_filter).provable
-        if not (provable and request.product) or self._state.version < COVERS_HOLDERS_SINCE:
+        if not (provable and request.product):
             return code_filter
         if self._pricing.find_successor(request.feature, request.product, ()) is None:
             return code_filter
@@ -586,24 +583,17 @@ class OfflineCheckoutHandler:
     # -- machine fingerprints -----------------------------------------------------------------
 
     def _encode_fingerprint(self, fingerprint: list[str]) -> str:
-        """Encode a machine fingerprint for the Raft log.
-
-        Return "" while the pool still uses version 2 of the replicated state format, because
-        servers of that version would show the fingerprint to everyone.
-        """
-        known = self._state.version >= _FINGERPRINT_MIN_VERSION
-        return " ".join(dict.fromkeys(fingerprint)) if known else ""
+        """Encode a machine fingerprint for the Raft log."""
+        return " ".join(dict.fromkeys(fingerprint))
 
     def _is_same_machine(self, holding: PoolHeldSeats, fingerprint: list[str]) -> bool:
         """Return whether a machine checked out the seats, allowing for some replaced hardware.
 
         The comparison is always with the original fingerprint, so seats cannot migrate to another
-        machine through many small changes. Version 2 of the replicated state format stores no
-        fingerprint, so any machine matches there.
+        machine through many small changes. A seat from release 0.2 has no fingerprint until its
+        first renewal.
         """
-        if not holding.held_for:
-            return self._state.version < _FINGERPRINT_MIN_VERSION
-        return is_same_machine(holding.held_for.split(), fingerprint)
+        return bool(holding.held_for) and is_same_machine(holding.held_for.split(), fingerprint)
 
     # -- seat limits --------------------------------------------------------------------------
 

@@ -62,8 +62,8 @@ _ENDED = Problem(
     "the checkout with this id has already ended: omit `retry` to check out again",
     field="retry",
 )
-"""Released clients also mark a request as a retry if their application reuses an ID. They repeat it
-unmarked after this response, as they do for an older server that rejects the field.
+"""Clients also mark a request as a retry if their application reuses an ID. They repeat it unmarked
+after this response.
 """
 
 
@@ -96,7 +96,6 @@ class _EarlierAttempt(msgspec.Struct, array_like=True):
 
     granted: list[Authorization]
     waited_s: float = 0.0
-    # Servers before state version 5 neither send nor read these fields.
     has_ended: bool = False
     is_retry_running: bool = False
     was_overtaken: bool = False
@@ -109,7 +108,6 @@ RETRY_RPC: Rpc[list[_Retry], list[_EarlierAttempt | None]] = Rpc(
     msgpack_codec(list[_Retry]),
     # JSON, because a grant contains the server list already encoded as JSON.
     Codec(msgspec.json.encode, msgspec.json.Decoder(list[_EarlierAttempt | None]).decode),
-    since=4,
     flushes_ledger=True,
 )
 """Finds the earlier attempts of repeated checkout requests, and withdraws those that wait."""

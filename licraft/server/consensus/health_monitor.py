@@ -210,8 +210,7 @@ class HealthMonitor:
         others = [s for s in self._other_voters() if s.name in status.connected]
         if not self._is_majority(others):
             return ""
-        compares_disks = self.slow_disk and self._context.state.version >= flap_damping.SINCE
-        if compares_disks and self._is_majority([s for s in others if not s.slow_disk]):
+        if self.slow_disk and self._is_majority([s for s in others if not s.slow_disk]):
             return "its disk is slow"
         if declines_lease:
             return "it cannot hold its lease"

@@ -12,7 +12,7 @@ from licraft.server.context import ServerContext
 _TIMEOUT_S = 0.5
 
 APPLIED_INDEX_RPC: Rpc[list[None], list[int | None]] = Rpc(
-    b"applied?", msgpack_codec(list[None]), msgpack_codec(list[int | None]), since=4
+    b"applied?", msgpack_codec(list[None]), msgpack_codec(list[int | None])
 )
 """Returns the index of the last log entry that the server has applied, for each waiting request."""
 

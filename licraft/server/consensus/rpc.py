@@ -47,7 +47,7 @@ class Rpc[RequestT, ResponseT]:
     request: Codec[RequestT]
     response: Codec[ResponseT]
     since: int = 0
-    """The state version of the first release that handles this RPC."""
+    """The state version of the first release that handles this RPC, if 1.2 does not."""
     flushes_ledger: bool = False
     """Whether to flush the ledger before responding, so that a restart cannot undo the request."""
     tag: str = ""
@@ -56,13 +56,6 @@ class Rpc[RequestT, ResponseT]:
     def encode(self, request: RequestT) -> bytes:
         """Return a request as it is sent over the wire."""
         return self.prefix + self.request.encode(request)
-
-
-_TICKET_SALT_RPC = Rpc(b"ticket-salt?", EMPTY, msgpack_codec(type(None)), since=4)
-"""Servers of version 0.4 ask their leader for the salt of a shared TLS ticket key, every second.
-
-The response None tells them to use their own key. An unknown RPC would fill the leader's log.
-"""
 
 
 class _RequestTypeTag(msgspec.Struct, array_like=True):
@@ -81,7 +74,6 @@ class PeerRpc:
         self._engine = engine
         self._replicated = replicated
         self._handlers: dict[Rpc[Any, Any], Callable[[str, Any], Any]] = {}
-        self.register(_TICKET_SALT_RPC, lambda *_: None)
 
     def supports(self, server: str, rpc: Rpc[Any, Any]) -> bool:
         """Return whether a server is a pool member whose release handles an RPC."""

@@ -37,11 +37,9 @@ class RpcBatcher[ItemT, ResultT]:
             await asyncio.wait(tasks, timeout=self._timeout_s / 2)
 
     def can_reach(self, server: str) -> bool:
-        """Return whether `server` is connected, and runs a release that handles the RPC."""
-        context = self._context
-        return (
-            context.peers.supports(server, self._rpc) and server in context.raft_status().connected
-        )
+        """Return whether `server` is connected, and has entered service at least once."""
+        member = self._context.state.servers.get(server)
+        return bool(member and member.starts) and server in self._context.raft_status().connected
 
     def submit(self, server: str, item: ItemT) -> asyncio.Future[ResultT | None]:
         """Queue an item. The future's result is None if the server does not respond in time."""

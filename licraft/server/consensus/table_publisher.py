@@ -1,7 +1,7 @@
 """Replication of a table in this server's memory into the replicated state, for its peers to read.
 
 Changes are committed in batches, one command at a time. Nothing is published in a pool that has
-only one server, or that has a server of an earlier release.
+only one server.
 """
 
 import asyncio
@@ -14,7 +14,6 @@ from licraft.core.log.commands import Command
 from licraft.core.pool.state import PoolState
 from licraft.server.context import ServerContext
 
-_SINCE = 4
 _BATCH = 500
 
 
@@ -35,7 +34,7 @@ class PublishedTable(Protocol):
 
 def is_publishing_enabled(state: PoolState) -> bool:
     """Return whether the servers in this pool publish their tables to the replicated state."""
-    return state.version >= _SINCE and len(state.servers) > 1
+    return len(state.servers) > 1
 
 
 class TablePublisher:

@@ -5,13 +5,11 @@ from licraft.core.pool.state import PoolState
 
 def describe_upgrade_steps(state: PoolState, version: int) -> str:
     """Return what brings the pool to a state version, such as "upgrade and start gamma"."""
-    # The list is a copy, because license previews call this from a thread.
-    behind = [s for s in list(state.servers.values()) if s.max_state_version < version]
+    behind = [s for s in state.servers.values() if s.max_state_version < version]
     names_by_step = {
         "upgrade and start": [s.name for s in behind if s.starts and not s.removing],
         "start or remove": [s.name for s in behind if not s.starts and not s.removing],
         "wait for the removal of": [s.name for s in behind if s.removing],
     }
     steps = [f"{step} {', '.join(names)}" for step, names in names_by_step.items() if names]
-    # Servers before state version 6 do not advance the version when they remove a member.
-    return ", and ".join(steps) or "restart any one server"
+    return ", and ".join(steps)

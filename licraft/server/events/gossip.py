@@ -14,20 +14,17 @@ import msgspec
 from licraft.errors import PeerUnreachable
 from licraft.replication.engine import EngineStatus
 from licraft.schema.events import EventKind, PoolEvent
-from licraft.schema.public_client_ids import with_public_id
 from licraft.server.consensus.background_tasks import IntervalTimer
 from licraft.server.consensus.rpc import EMPTY, Rpc, msgpack_codec
 from licraft.server.context import ServerContext
 from licraft.server.events.stream import EventStream
 
-EVENTS_RPC = Rpc(b"events:", msgpack_codec(list[bytes]), EMPTY, since=2)
+EVENTS_RPC = Rpc(b"events:", msgpack_codec(list[bytes]), EMPTY)
 """Sends events to a peer, each encoded as JSON."""
 
 EVENTS_PER_BATCH = 500
 PAUSE_S = 0.25
 _RETRY_S = 5.0
-_NAMES_SINCE = 3
-"""The first state version whose events identify clients by public ID rather than secret ID."""
 _RPC_TIMEOUT_S = 2.0
 _FLUSH_TIMEOUT_S = 0.5
 
@@ -58,7 +55,7 @@ class EventGossip:
                 del self._last_sent[server]
         for server in sorted(status.connected):
             told = self._last_sent.setdefault(server, self._events.count)
-            if told >= self._events.count or not self._context.peers.supports(server, EVENTS_RPC):
+            if told >= self._events.count or server not in self._context.list_started_peers():
                 continue
             key = "send events", server
             if self._sends[server].start_if_due(now) and not self._context.tasks.is_running(key):
@@ -69,8 +66,8 @@ class EventGossip:
         self._events.tick()
         sends = [
             self._context.tasks.start(self._send_batch(server, self._last_sent[server]))
-            for server in sorted(self._context.raft_status().connected & self._last_sent.keys())
-            if self._context.peers.supports(server, EVENTS_RPC)
+            for server in self._context.list_started_peers()
+            if server in self._last_sent
         ]
         if sends:
             await asyncio.wait(sends, timeout=_FLUSH_TIMEOUT_S)
@@ -107,15 +104,4 @@ class EventGossip:
                     other=server,
                 )
             self._last_received[server] = start, number
-            if event.client is not None and self._sends_secret_ids(server):
-                event = msgspec.structs.replace(event, client=with_public_id(event.client))
-                line = msgspec.json.encode(event)
             self._events.append(event, line)
-
-    def _sends_secret_ids(self, server: str) -> bool:
-        """Return whether a peer runs an older release that puts secret client IDs in events.
-
-        Newer releases put only a hash of the ID there.
-        """
-        known = self._context.state.servers.get(server)
-        return known is None or known.max_state_version < _NAMES_SINCE

@@ -2,9 +2,8 @@
 
 A raised alert is stored in the replicated state as a *notice*.
 
-Before version 4 of the state's format, notices were plain text and had different keys. An existing
-notice of that kind keeps its key until it is resolved. New notices also use the old form while the
-pool still has old servers.
+Releases before 0.4 stored a notice as text only. It matches no alert, so it is dropped without an
+all-clear, and an alert that still applies is raised again.
 """
 
 import json
@@ -13,10 +12,10 @@ from dataclasses import dataclass, field
 
 from msgspec.structs import replace
 
-from licraft.alerts import alerts, legacy_alerts
+from licraft.alerts import alerts
 from licraft.core.pool.alerts import AlertDetails, TrackedAlert
 from licraft.core.pool.state import PoolState, ServerStatus
-from licraft.core.rules.alerts import DETAILS_SINCE, MAX_TRACKED_ALERTS
+from licraft.core.rules.alerts import MAX_TRACKED_ALERTS
 from licraft.schema.pool import Concern
 
 ADVICE_INTERVAL_S = 7 * 86_400
@@ -61,7 +60,7 @@ class AlertDiff:
 def alert_from_notice(tracked: TrackedAlert) -> Concern:
     """Reconstruct an alert as it was when raised, from its record in the replicated state."""
     if (d := tracked.details) is None:
-        return legacy_alerts.parse_legacy_alert(tracked.text)
+        return alerts.make_alert("other", tracked.text)
     alert = Concern(tracked.text, d.topic, d.subject, d.code, params=json.loads(d.params))
     return replace(alert, severity=d.severity, fix=d.fix)
 
@@ -69,31 +68,20 @@ def alert_from_notice(tracked: TrackedAlert) -> Concern:
 def diff_alerts(state: PoolState, current_alerts: Iterable[Concern]) -> AlertDiff:
     """Compare the current alerts and advice with those stored in the replicated state."""
     stored = {key: alert_from_notice(tracked) for key, tracked in state.tracked_alerts.items()}
-    keys_by_identity: dict[tuple[str, bool], list[str]] = {}
+    keys_by_identity: dict[str, list[str]] = {}
     for key, alert in stored.items():
-        is_old = state.tracked_alerts[key].details is None
-        keys_by_identity.setdefault((alerts.alert_identity_key(alert), is_old), []).append(key)
-    has_old = any(is_old for _, is_old in keys_by_identity)
+        keys_by_identity.setdefault(alerts.alert_identity_key(alert), []).append(key)
     diff = AlertDiff()
-    taken = set(stored)
     for alert in alerts.deduplicate_alerts(current_alerts):
-        forms = {False: alert}
-        if has_old:  # Compare like with like: the old wording loses some parameters.
-            forms[True] = legacy_alerts.parse_legacy_alert(legacy_alerts.legacy_text(alert))
-        matches = {
-            key: form
-            for is_old, form in forms.items()
-            for key in keys_by_identity.get((alerts.alert_identity_key(form), is_old), ())
-        }
-        diff.current |= dict.fromkeys(matches, alert)
+        identity = alerts.alert_identity_key(alert)
+        keys = keys_by_identity.get(identity, [])
+        diff.current |= dict.fromkeys(keys, alert)
         is_news = all(
-            state.tracked_alerts[key].is_resolved or alerts.has_escalated(form, stored[key])
-            for key, form in matches.items()
+            state.tracked_alerts[key].is_resolved or alerts.has_escalated(alert, stored[key])
+            for key in keys
         )
         if is_news and _should_notify(state, alert):
-            raised = _choose_storage_key_and_text(state, alert, list(matches), taken)
-            taken.add(raised.key)
-            diff.new[alerts.alert_identity_key(alert)] = raised
+            diff.new[identity] = RaisedAlert(keys[0] if keys else identity, alert.text, alert)
     still_open = {
         alerts.alert_identity_key(stored[key])
         for key, n in state.tracked_alerts.items()
@@ -101,7 +89,7 @@ def diff_alerts(state: PoolState, current_alerts: Iterable[Concern]) -> AlertDif
     }
     for key, tracked in state.tracked_alerts.items():
         if tracked.is_resolved:
-            if alerts.alert_identity_key(stored[key]) in still_open:
+            if tracked.details is None or alerts.alert_identity_key(stored[key]) in still_open:
                 diff.superseded.add(key)
         elif _is_resolved(state, tracked, stored[key], is_current=key in diff.current):
             diff.resolved_keys.append(key)
@@ -121,19 +109,6 @@ def _is_resolved(
         return state.time_s >= tracked.since_s + ADVICE_INTERVAL_S
     down = {s.name for s in state.servers.values() if s.status is ServerStatus.DOWN}
     return not is_current and not down & alerts.reporting_servers(alert)
-
-
-def _choose_storage_key_and_text(
-    state: PoolState, alert: Concern, own_keys: list[str], taken: set[str]
-) -> RaisedAlert:
-    if state.version >= DETAILS_SINCE:
-        return RaisedAlert(
-            own_keys[0] if own_keys else alerts.alert_identity_key(alert), alert.text, alert
-        )
-    key = legacy_alerts.legacy_key(alert)
-    if key in taken and key not in own_keys:  # Legacy keys do not distinguish `2dcad` from `3dcad`.
-        key = alerts.alert_identity_key(alert)
-    return RaisedAlert(key, legacy_alerts.legacy_text(alert), alert)
 
 
 class AlertDebouncer:

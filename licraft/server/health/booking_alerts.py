@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 from licraft.alerts.alerts import MAX_LISTED, make_alert
 from licraft.core.pool.state import PoolState
-from licraft.core.seats.pool_held_seats import ACTIVITY_SINCE, booked_seats_id
+from licraft.core.seats.pool_held_seats import booked_seats_id
 from licraft.schema.pool import Concern
 from licraft.server.license.expiry import format_truncated_list
 
@@ -13,8 +13,6 @@ _IDLE_S = 86_400
 
 def idle_booking_alerts(state: PoolState) -> Iterator[Concern]:
     """Yield a warning if bookings hold seats that nothing has used or confirmed for a day."""
-    if state.version < ACTIVITY_SINCE:
-        return
     jobs = sorted(
         job
         for job, booking in state.bookings.items()

@@ -132,9 +132,7 @@ class HealthChecks:
 
     def list_proof_alerts(self) -> list[Concern]:
         """Return all servers' alerts about failed proofs under the installed license."""
-        gossiped = (
-            each for _, report in self.gossip.peer_reports() for each in report.alerts or ()
-        )
+        gossiped = (each for _, report in self.gossip.peer_reports() for each in report.alerts)
         return [
             alert
             for alert in (*self._proof_failures.current_alerts(), *gossiped)
@@ -170,7 +168,7 @@ class HealthChecks:
             *self._old_ca_alerts(),
             *backup_alerts(self._context.state),
             *update_alerts(self.list_license_updates(), self._context.clock.wall()),
-            *(alert for _, report in self.gossip.peer_reports() for alert in report.alerts or ()),
+            *(alert for _, report in self.gossip.peer_reports() for alert in report.alerts),
         ]
         if self._lease.is_valid():  # Otherwise, this server's copy of the state may be stale.
             found = [

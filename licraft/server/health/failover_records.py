@@ -21,7 +21,7 @@ from licraft.util.clock import format_timestamp
 
 log = logging.getLogger(__name__)
 
-FAILOVERS_RPC = Rpc(b"failovers?", EMPTY, msgpack_codec(list[FailoverRecord]), since=6)
+FAILOVERS_RPC = Rpc(b"failovers?", EMPTY, msgpack_codec(list[FailoverRecord]))
 """Requests the failover records that a peer has stored."""
 
 MAX_RECORDS = 200
@@ -98,8 +98,7 @@ class FailoverRecords:
         responses = await asyncio.gather(
             *(
                 peers.try_call(name, FAILOVERS_RPC, None, _RPC_TIMEOUT_S)
-                for name in sorted(self._context.raft_status().connected)
-                if peers.supports(name, FAILOVERS_RPC)
+                for name in self._context.list_started_peers()
             )
         )
         received = [record for response in responses for record in response or ()]

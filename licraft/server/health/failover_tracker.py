@@ -31,7 +31,7 @@ from licraft.util.plurals import format_count
 
 log = logging.getLogger(__name__)
 
-STOPPING_RPC = Rpc(b"stopping:", msgpack_codec(int), EMPTY, since=6)
+STOPPING_RPC = Rpc(b"stopping:", msgpack_codec(int), EMPTY)
 """Tells a peer that this incarnation of the sender is stopping in an orderly way."""
 
 _RPC_TIMEOUT_S = 0.5
@@ -109,8 +109,7 @@ class FailoverTracker:
         await asyncio.gather(
             *(
                 peers.try_call(name, STOPPING_RPC, self._lease.incarnation, _RPC_TIMEOUT_S)
-                for name in sorted(self._context.raft_status().connected)
-                if peers.supports(name, STOPPING_RPC)
+                for name in self._context.list_started_peers()
             )
         )
 

@@ -10,7 +10,6 @@ import msgspec
 from msgspec.structs import replace
 
 from licraft import __version__
-from licraft.alerts import legacy_alerts
 from licraft.alerts.alerts import MAX_CHARS
 from licraft.errors import PeerUnreachable
 from licraft.replication.engine import EngineStatus
@@ -23,15 +22,13 @@ from licraft.server.context import ServerContext
 _INTERVAL_S = 2.0
 _RPC_TIMEOUT_S = 2.0
 _MAX_ALERTS = 100
-_VERSION_SINCE = 5
-"""The state version from which servers report their licraft version."""
 
 
 class HealthReport(msgspec.Struct, array_like=True):
     """The alerts and health data that only the reporting server knows.
 
-    Later releases may add fields. `state`, `lines` and `topics` are sent only for releases that
-    predate version 4 of the replicated state's format, and use the wording of those releases.
+    Later releases may add fields. `state`, `lines` and `topics` are unused, and keep the positions
+    of the others.
     """
 
     state: str = ""
@@ -43,8 +40,8 @@ class HealthReport(msgspec.Struct, array_like=True):
     lacks_room: bool = False
     """Whether the server's disk is nearly full."""
     topics: list[str] = []
-    alerts: list[Concern] | None = None
-    """The server's local alerts, or None in a report from an earlier release."""
+    alerts: list[Concern] = []
+    """The server's local alerts."""
     state_alert: Concern | None = None
     """An alert about the server's state, or None if it is serving normally."""
     version: str = ""
@@ -55,7 +52,7 @@ class HealthReport(msgspec.Struct, array_like=True):
     """The server's last check for each vendor's license updates."""
 
 
-ALERTS_RPC = Rpc(b"trouble:", msgpack_codec(HealthReport), EMPTY, since=3)
+ALERTS_RPC = Rpc(b"trouble:", msgpack_codec(HealthReport), EMPTY)
 """Sends the alerts of a server to a peer."""
 
 
@@ -77,7 +74,7 @@ class HealthGossip:
         """Start sending the current health report to the connected peers that lack it."""
         if not self._gossip_timer.start_if_due(self._context.now()):
             return
-        own_report = _with_legacy_fields(self._build_local_report(), self._context.name)
+        own_report = self._build_local_report()
         body = ALERTS_RPC.encode(own_report)
         servers = self._context.state.servers
         self._received = {
@@ -86,9 +83,7 @@ class HealthGossip:
         for name in sorted(status.connected & servers.keys()):
             news = servers[name].incarnation, body
             key = "send alerts", name
-            if not self._context.peers.supports(name, ALERTS_RPC) or self._context.tasks.is_running(
-                key
-            ):
+            if not servers[name].starts or self._context.tasks.is_running(key):
                 continue
             if self._last_sent.get(name) != news:
                 self._context.tasks.start(self._send_report(name, own_report, news), key)
@@ -102,11 +97,7 @@ class HealthGossip:
 
     def receive_report(self, server: str, report: HealthReport) -> None:
         """Cache a peer's health report. Raises MsgspecError if the message is malformed."""
-        if report.alerts is None:
-            report = _from_legacy_fields(report, server)
-        report.alerts = [replace(c, text=c.text[:MAX_CHARS]) for c in report.alerts or ()][
-            :_MAX_ALERTS
-        ]
+        report.alerts = [replace(c, text=c.text[:MAX_CHARS]) for c in report.alerts[:_MAX_ALERTS]]
         self._received[server] = report
 
     def peer_reports(self) -> Iterator[tuple[str, HealthReport]]:
@@ -134,28 +125,4 @@ class HealthGossip:
         """Return the licraft version that a member last ran, or "" if it is not known yet."""
         if server == self._context.name:
             return __version__
-        member = self._context.state.servers[server]
-        if member.incarnation and member.max_state_version < _VERSION_SINCE:
-            # Releases 0.1 to 0.4 have the state versions 1 to 4.
-            return f"0.{member.max_state_version}"
         return self.last_report(server).version
-
-
-def _with_legacy_fields(own_report: HealthReport, server: str) -> HealthReport:
-    state = legacy_alerts.legacy_text(own_report.state_alert) if own_report.state_alert else ""
-    return replace(
-        own_report,
-        state=state.removeprefix(f"server {server} "),
-        lines=[legacy_alerts.legacy_text(alert) for alert in own_report.alerts or ()],
-        topics=[alert.topic for alert in own_report.alerts or ()],
-    )
-
-
-def _from_legacy_fields(report: HealthReport, server: str) -> HealthReport:
-    state = (
-        legacy_alerts.parse_legacy_alert(f"server {server} {report.state}")
-        if report.state
-        else None
-    )
-    found = [legacy_alerts.parse_legacy_alert(line, server) for line in report.lines[:_MAX_ALERTS]]
-    return replace(report, state="", lines=[], alerts=found, state_alert=state)

@@ -123,11 +123,7 @@ def offline_write_off_alerts(state: PoolState) -> Iterator[Concern]:
 def policy_alerts(policy_evaluator: PolicyEvaluator) -> Iterator[Concern]:
     """Yield an alert if the installed policy has lines that are ambiguous or have no effect."""
     policy = policy_evaluator.policy
-    if found := [
-        *policy_evaluator.find_unsupported_rules(policy),
-        *policy.errors,
-        *policy.ambiguities,
-    ]:
+    if found := [*policy.errors, *policy.ambiguities]:
         first = found[0]
         more = len(found) - 1
         text = f"policy {policy.number}, {first}" + (f", and {more} more" if more else "")

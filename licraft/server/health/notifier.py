@@ -21,7 +21,7 @@ from licraft.alerts import alerts
 from licraft.core.command_outcomes import DONE, DenialCode
 from licraft.core.log.commands import RecordAlerts
 from licraft.core.pool.alerts import DeliveryReceipt, TrackedAlert
-from licraft.core.rules.alerts import DETAILS_SINCE, MAX_TRACKED_ALERTS
+from licraft.core.rules.alerts import MAX_TRACKED_ALERTS
 from licraft.errors import ProposalError
 from licraft.replication.engine import EngineStatus
 from licraft.schema.events import EventKind
@@ -151,9 +151,10 @@ class Notifier:
             return
         self._due_s = context.now() + _CHECK_S
         self._reset_recovered_channels()
-        leads = status.leads and context.state.version >= RecordAlerts.SINCE
         diff = (
-            diff_alerts(context.state, [*self._alert_source(), *self._advice()]) if leads else None
+            diff_alerts(context.state, [*self._alert_source(), *self._advice()])
+            if status.leads
+            else None
         )
         self._update_channel_queues(status, diff)
         raised, resolved = self._select_due_alert_changes(diff or AlertDiff())
@@ -293,20 +294,11 @@ class Notifier:
 
     def _select_due_alert_changes(self, diff: AlertDiff) -> tuple[list[RaisedAlert], list[str]]:
         now_s = self._context.now()
-        tracked_alerts = self._context.state.tracked_alerts
         by_urgency = sorted(diff.new, key=lambda i: diff.new[i].concern.severity != "critical")
-        resolved_keys = diff.resolved_keys
-        if any(queue.error for queue in self._queues.values()):
-            # An earlier release's generic alert about failing notifications still applies.
-            resolved_keys = [
-                key
-                for key in resolved_keys
-                if alert_from_notice(tracked_alerts[key]).code != "notifications_failing"
-            ]
         raised = [
             diff.new[identity] for identity in self._raising.select_due_changes(by_urgency, now_s)
         ]
-        return raised, self._resolving.select_due_changes(resolved_keys, now_s)
+        return raised, self._resolving.select_due_changes(diff.resolved_keys, now_s)
 
     def _build_delivery_progress_command(
         self, diff: AlertDiff | None, raised: list[RaisedAlert]
@@ -339,7 +331,7 @@ class Notifier:
             )
             if diff is not None and (is_sent or is_old_advice or key in obsolete):
                 told.append((key, tracked.is_resolved))
-            elif state.version >= DETAILS_SINCE:
+            else:
                 receipts += (
                     DeliveryReceipt(key, tracked.index, tracked.is_resolved, name, left)
                     for name, left in progress.items()

@@ -16,13 +16,11 @@ from typing import NamedTuple, Protocol
 
 from msgspec import Struct, UnsetType, structs
 
-from licraft.core.counting import admission
 from licraft.core.counting.proposed_claim import ProposedClaim
 from licraft.core.counting.supply import derive_terms_demand, limit_to_terms
 from licraft.core.licenses.editions import SERVER_OPTIONS, edition_of
 from licraft.core.licenses.license import add_code_seats
 from licraft.core.licenses.license_terms import (
-    COUNTS_TERMS_SINCE,
     SeatsByTerms,
     TermsDemand,
     choose_terms,
@@ -208,7 +206,7 @@ class CodeSelector:
         )
         # A recount reads a booking's claims, and not the tokens of its steps.
         needs_claim |= code_filter.is_step and feature in terms.modes
-        if not groups or self._replicated.state.version < COUNTS_TERMS_SINCE:
+        if not groups:
             return CodeSelection(groups, provable, None, bool(provable and provable.needs_counting))
         demand = self._build_terms_demand(feature, code_filter, groups, provable)
         return CodeSelection(groups, provable, demand, needs_claim)
@@ -223,23 +221,22 @@ class CodeSelector:
         """Return the part of a quota claim that counts seats under the terms of `groups`."""
         licensed = self._license_manager.terms.groups(feature)
         offered = licensed if provable is None else provable.groups
-        is_current = self._replicated.state.version >= admission.SINCE
         demand = derive_terms_demand(
             (group.key for group in groups),
             ((key, group.seats) for key, group in licensed.items()),
             ((key, group.seats) for key, group in offered.items() if provable),
-            self._list_foreign_seats(feature, provable) if provable and is_current else (),
+            self._list_foreign_seats(feature, provable) if provable else (),
             self._replicated.state.editions,
         )
         keys = demand.eligible
         proved = demand.provable
         # Requests that compete for the same seats have the same name, and so wait in one order.
         # An offline checkout prefers the same codes in another order.
-        named = tuple(key for key in offered if key in keys) if is_current else keys
-        has_all = is_current and dict(proved) == dict(demand.licensed)
+        named = tuple(key for key in offered if key in keys)
+        has_all = dict(proved) == dict(demand.licensed)
         name = hashlib.sha256(repr((named, () if has_all else proved)).encode()).hexdigest()[:16]
         # A client that names no key may be shown the codes of another one by the next server.
-        signers = provable.signers if provable and is_current and code_filter.vendors else ()
+        signers = provable.signers if provable and code_filter.vendors else ()
         signer = signers[0] if len(signers) == 1 else ""
         name += signer if demand.foreign else ""
         return replace(demand, name=name, signer=signer, succeeds=code_filter.succeeds)
@@ -446,7 +443,7 @@ class CodeSelector:
         state = self._replicated.state
         terms = self._license_manager.terms
         seats = state.table.features.get(feature)
-        if claim.terms or seats is None or state.version < COUNTS_TERMS_SINCE:
+        if claim.terms or seats is None:
             return None
         key, is_proved = (fields.license_terms, fields.is_proved) if fields else ("", False)
         if is_proved and (seats.excess_seats or self._proof_signer.counts_proved_seats(feature)):

@@ -60,9 +60,7 @@ class _Origin:
     is_exact: bool
 
 
-LEASE_AGE_RPC: Rpc[None, _Age | None] = Rpc(
-    b"lease age?", EMPTY, msgpack_codec(_Age | None), since=4
-)
+LEASE_AGE_RPC: Rpc[None, _Age | None] = Rpc(b"lease age?", EMPTY, msgpack_codec(_Age | None))
 
 
 class LeaseClock:

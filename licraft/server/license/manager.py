@@ -16,7 +16,6 @@ from pathlib import Path
 from licraft.alerts.alerts import make_alert, multi_feature_alert_params
 from licraft.core.codec import encode_entry
 from licraft.core.command_outcomes import CommandEffect, CommandOutcome, DenialCode
-from licraft.core.licenses import past_licenses
 from licraft.core.licenses.license import (
     CodeStatus,
     LicenseCode,
@@ -27,7 +26,7 @@ from licraft.core.licenses.license import (
 from licraft.core.log.commands import InstallLicense, LogEntry, ReportLicenseConflict
 from licraft.core.pool.state import PoolState
 from licraft.errors import LicenseError, NotExecuted, ProposalError, TextError
-from licraft.licensing.codes import LIMITS_SINCE, describe_code, read_code
+from licraft.licensing.codes import describe_code, read_code
 from licraft.licensing.keys import VendorPublicKey, public_key_from_hex
 from licraft.licensing.license_checks import unusable_file_error
 from licraft.licensing.license_file import (
@@ -43,18 +42,15 @@ from licraft.replication.engine import MAX_COMMAND_BYTES
 from licraft.schema.licenses import LicensePreview
 from licraft.schema.pool import Concern
 from licraft.server.consensus.admin_identity import REQUESTER, AdminRequester, wrap_with_requester
-from licraft.server.consensus.upgrade_hints import describe_upgrade_steps
 from licraft.server.context import ServerContext
 from licraft.server.license.expiry import ExpiryMonitor, format_truncated_list
 from licraft.server.license.merge import (
     FileComparison,
-    UpgradeNeededError,
     append_license_codes,
     compare_with_installed,
     explain_unusable_file,
     merge_file,
     reject_license_faults,
-    reject_unsupported_codes,
     renumber_earlier_file,
     stale_sequence_error,
 )
@@ -111,7 +107,6 @@ class LicenseManager:
         found = read_license_text(self._copy_path)
         self._previous_copy = None if isinstance(found, TextError) and found.missing else found
         self._had_lease = False
-        self._is_upgrade_awaited = False
         self._is_reconcile_due = False
         self._reconcile_task: asyncio.Task[None] | None = None
         self._sync_task: asyncio.Task[None] | None = None
@@ -181,9 +176,6 @@ class LicenseManager:
         """Reconcile the local license files with the pool's after a new lease or a `reload`."""
         self._is_reconcile_due = self._is_reconcile_due or (has_lease and not self._had_lease)
         self._had_lease = has_lease
-        if self._is_upgrade_awaited and self.state.version >= LIMITS_SINCE:
-            self._is_upgrade_awaited = False
-            self._is_reconcile_due = True
         if has_lease and self._is_reconcile_due and self._reconcile_task is None:
             self._is_reconcile_due = False
             self._reconcile_task = asyncio.get_running_loop().create_task(
@@ -242,11 +234,8 @@ class LicenseManager:
     def _restore_earlier_file(self, installed: LicenseFile, to: int) -> LicenseFile:
         texts = self.state.past_licenses.texts
         if not texts:
-            is_upgraded = self.state.version >= past_licenses.SINCE
-            steps = describe_upgrade_steps(self.state, past_licenses.SINCE)
-            reason = "" if is_upgraded else f", because it keeps none until you {steps}"
             raise LicenseError(
-                f"the pool has no earlier license file{reason}: install the right file with "
+                "the pool has no earlier license file: install the right file with "
                 "`licraft license install FILE --renumber`"
             )
         if to not in texts:
@@ -297,7 +286,6 @@ class LicenseManager:
         installed = self.state.license
         if plan.file.sequence <= installed.sequence and not plan.file.says_the_same(installed):
             raise _stale_file_error(plan.file, installed.sequence)
-        reject_unsupported_codes(plan.file, self.state)
         await asyncio.to_thread(reject_license_faults, plan.file, self.state)
         ends = await asyncio.to_thread(self.expiry.predict_grace_ends, plan.file)
         return replace(plan, grace_ends=ends)
@@ -373,7 +361,6 @@ class LicenseManager:
                 file = await asyncio.to_thread(update, installed)
                 if file is installed:
                     return installed.sequence
-                reject_unsupported_codes(file, self.state)
                 await asyncio.to_thread(reject_license_faults, file, self.state)
                 short = await asyncio.to_thread(pack_license, file)
                 outcome = await self._commit_install(InstallLicense(short, installed.sequence))
@@ -492,10 +479,6 @@ class LicenseManager:
                     source,
                     file.sequence,
                 )
-        except UpgradeNeededError as error:
-            self._alert_file_rejected(source, str(error))
-            self._is_upgrade_awaited = True
-            return False
         except LicenseError as error:
             if (
                 error.code != DenialCode.STALE_SEQUENCE

@@ -21,22 +21,17 @@ from licraft.core.licenses.license import (
 )
 from licraft.core.pool.state import PoolState
 from licraft.errors import LicenseError
-from licraft.licensing.codes import LIMITS_SINCE, find_newer_fields, vendor_of
+from licraft.licensing.codes import vendor_of
 from licraft.licensing.keys import VendorPublicKey
 from licraft.licensing.license_checks import find_license_faults
 from licraft.licensing.license_file import file_numbers, parse_license_file, write_license_file
 from licraft.licensing.price_checks import raise_if_faults
-from licraft.server.consensus.upgrade_hints import describe_upgrade_steps
 
 _UNUSABLE = {
     CodeStatus.EXPIRED: "expired",
     CodeStatus.OTHER_POOL: "for another pool",
     CodeStatus.NOT_STARTED: "not started yet",
 }
-
-
-class UpgradeNeededError(LicenseError):
-    """A license code has terms that some servers of the pool could not enforce."""
 
 
 class FileComparison(IntEnum):
@@ -184,38 +179,6 @@ def explain_unusable_file(file: LicenseFile, merged: LicenseFile, state: PoolSta
         f"{statuses[each]} {text}" for each, text in _UNUSABLE.items() if statuses[each]
     )
     return f"no code in this file is valid in this pool today ({reasons})"
-
-
-def reject_unsupported_codes(file: LicenseFile, state: PoolState) -> None:
-    """Raise `UpgradeNeededError` if the pool's state version cannot hold a code in `file`.
-
-    Its limit or price would be dropped from the replicated license, and so would not be enforced.
-    Such a pool would also grant all of a feature's seats with the options of any one code.
-    """
-    if state.version >= LIMITS_SINCE:
-        return
-    steps = describe_upgrade_steps(state, LIMITS_SINCE)
-    known = {code.code for code in state.license.codes}
-    for code in file.codes:
-        if code.code not in known and (names := find_newer_fields(code)):
-            what = (
-                f"has vendor limits ({', '.join(names)})"
-                if code.price is None
-                else f"is a price code ({code.feature} is paid with {code.price.paid_with})"
-            )
-            if code.named_users or code.is_uncounted:
-                what = f"is {'a named-user' if code.named_users else 'an uncounted'} license"
-            raise UpgradeNeededError(
-                f"the code {code.id} {what} that older releases of licraft cannot enforce: first "
-                f"{steps}"
-            )
-    options = count_seats_by_options(state, file)
-    for code in file.codes:
-        if code.code not in known and len(options.get(code.feature, ())) > 1:
-            raise UpgradeNeededError(
-                f"the codes for {code.feature} differ in their options, and this pool cannot count "
-                f"their seats separately yet: first {steps}"
-            )
 
 
 def count_seats_by_options(state: PoolState, file: LicenseFile) -> dict[str, Counter[str]]:

@@ -35,7 +35,6 @@ from licraft.core.pool.state import PoolState
 from licraft.core.seat_counts import SEAT, UNIT
 from licraft.core.seat_distribution import format_distribution
 from licraft.errors import TextError
-from licraft.licensing.codes import LIMITS_SINCE
 from licraft.licensing.keys import VendorPublicKey
 from licraft.licensing.lint import lint_pool_license_codes
 from licraft.licensing.price_checks import find_price_warnings
@@ -44,7 +43,6 @@ from licraft.licensing.quoting import one_line
 from licraft.policies.lint import lint_policy
 from licraft.policies.policy import read_policy
 from licraft.schema.licenses import LicensePreview
-from licraft.server.consensus.upgrade_hints import describe_upgrade_steps
 from licraft.server.license.expiry import GraceEnds
 from licraft.server.license.merge import count_seats_by_options
 from licraft.server.license.narrower_terms import describe_narrower_terms
@@ -291,8 +289,6 @@ def _warn_about_other_pools(
 def _describe_differing_options(state: PoolState, new: LicenseFile) -> Iterator[str]:
     """Yield a line for each changed feature whose license codes differ in their options."""
     before = count_seats_by_options(state, state.license)
-    steps = describe_upgrade_steps(state, LIMITS_SINCE)
-    once = "" if state.version >= LIMITS_SINCE else f" once you {steps}"
     for feature, seats in count_seats_by_options(state, new).items():
         if len(seats) > 1 and seats != before.get(feature):
             parts = [f"{_format_count(n)} with {one_line(options)}" for options, n in seats.items()]
@@ -300,7 +296,7 @@ def _describe_differing_options(state: PoolState, new: LicenseFile) -> Iterator[
                 parts[_MAX_OPTION_SETS:] = ["and so on"]
             yield (
                 f"{feature}: the codes differ in their options, so their seats are counted "
-                f"separately{once}: {'; '.join(parts)}"
+                f"separately: {'; '.join(parts)}"
             )
 
 

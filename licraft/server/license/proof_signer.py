@@ -14,7 +14,6 @@ from dataclasses import dataclass, replace
 from typing import NamedTuple
 
 from licraft.core.licenses.license import CodeStatus, LicenseCode, license_code_statuses
-from licraft.core.licenses.license_terms import COUNTS_TERMS_SINCE
 from licraft.core.licenses.licensed_prices import LicensedPrice, merge_price_codes
 from licraft.core.licenses.named_places import list_classes
 from licraft.core.licenses.named_users import PlaceClass
@@ -30,8 +29,6 @@ from licraft.server.license.terms import CodeGroup, group_codes
 from licraft.util.memoization import memoize_by
 
 _MAX_CACHE_ENTRIES = 10_000
-_COUNTING_MIN_VERSION = 3
-"""The first state version that can count proved seats."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -204,7 +201,7 @@ class ProofSigner:
     def _find_partly_provable_features(self) -> list[PartlyProvableFeature]:
         """Return the features of which a client that requires a proof can get only some seats."""
         state = self._context.state
-        if state.version < _COUNTING_MIN_VERSION or state.uplink is not None:
+        if state.uplink is not None:
             return []
         by_feature: dict[str, list[LicenseCode]] = {}
         for code in _valid_license_codes(
@@ -244,10 +241,9 @@ class ProofSigner:
         proving = self._find_proving_codes(codes, vendors)
         seats = _total_seats(proving)
         valid = _valid_license_codes(_evaluate_codes_in_isolation(state, codes))
-        beside = max(0, _total_seats(valid) - seats)
-        other_seats = beside if state.version >= _COUNTING_MIN_VERSION else 0
+        other_seats = max(0, _total_seats(valid) - seats)
         groups = group_codes(proving, set(valid).difference(proving))
-        terms_differ = len(groups) > 1 and state.version >= COUNTS_TERMS_SINCE
+        terms_differ = len(groups) > 1
         signers = tuple(sorted({vendor_of(code, self._vendor_keys()) for code in proving}))
         is_partial = bool(seats and other_seats)
         needs_counting = terms_differ or is_partial

@@ -14,7 +14,6 @@ from datetime import date
 import msgspec
 from msgspec.structs import replace
 
-from licraft.core.licenses import past_licenses
 from licraft.core.licenses.license import LicenseFile
 from licraft.core.pool.state import PoolState, ServerStatus
 from licraft.errors import LicenseError, ProposalError
@@ -24,7 +23,6 @@ from licraft.schema.license_updates import NOTHING_PUBLISHED, HeldUpdate, Vendor
 from licraft.server.config import UpdateSource
 from licraft.server.consensus.admin_identity import REQUESTER, AdminRequester
 from licraft.server.consensus.background_tasks import IntervalTimer
-from licraft.server.consensus.upgrade_hints import describe_upgrade_steps
 from licraft.server.context import ServerContext
 from licraft.server.license.manager import LicenseManager
 from licraft.server.license.merge import append_license_codes
@@ -136,11 +134,7 @@ class LicenseUpdater:
         return await self._install(key, accept=True)
 
     def _require_key(self, fingerprint: str) -> VendorPublicKey:
-        state = self._context.state
         self._manager.reject_if_site()
-        if state.version < past_licenses.SINCE:
-            steps = describe_upgrade_steps(state, past_licenses.SINCE)
-            raise LicenseError(f"this pool cannot take license updates yet: first {steps}")
         key = next((k for k in self._list_publishing_keys() if k.fingerprint == fingerprint), None)
         if key is None:
             raise LicenseError(f"{self._context.name} has no such vendor key with an address")
@@ -230,7 +224,7 @@ class LicenseUpdater:
         """
         state = self._context.state
         reachable = {self._context.name, *self._context.raft_status().connected}
-        if state.version < past_licenses.SINCE or state.is_restore_pending:
+        if state.is_restore_pending:
             return False
         return all(
             server.reclaimed

@@ -18,7 +18,6 @@ from licraft.core.command_outcomes import CommandEffect, CommandOutcome
 from licraft.core.licenses.license import CodeStatus
 from licraft.core.log.commands import Borrow, EndBorrow
 from licraft.core.log.events import AllocationsChanged, BorrowEnded, BorrowOpened, SeatsBorrowed
-from licraft.core.rules import server_absence
 from licraft.core.seats.allocation_table import FeatureSeats, PendingBorrow
 from licraft.core.seats.borrow_types import BorrowReason
 from licraft.core.seats.borrowing import allocation_shortfall
@@ -215,7 +214,7 @@ class Borrower:
         may return to another server than the one that has its seats, so caps and floors must not
         keep the two apart. Those limits only decide where seats are, never how many exist.
         """
-        if not seats.limits or self._grants.state.version < server_absence.SINCE:
+        if not seats.limits:
             return 0
         return sum(waiter.count for waiter in queue.ready if waiter.entry.former_checkout)
 

@@ -30,7 +30,7 @@ from licraft.server.seats.checkout_ownership import (
     is_same_request,
 )
 from licraft.server.seats.feature_queue import FeatureQueue
-from licraft.server.seats.ledger_entries import TIMES_SINCE, StoredCheckout
+from licraft.server.seats.ledger_entries import StoredCheckout
 from licraft.server.seats.ledger_file import LedgerFile
 from licraft.server.seats.ledger_messages import LendableSeats
 from licraft.server.seats.queue_order import TOP_PRIORITY, split_queue_key
@@ -848,14 +848,7 @@ class GrantManager:
         self.moved_index = me.moved_index if me is not None else 0
 
     def maintain_ledger_file(self) -> None:
-        """Create the ledger file if there is none, and compact it if most lines are obsolete.
-
-        In a pool with earlier releases, a server that is recovering has no file. They would trust
-        it after the next restart, although it is missing the lost checkouts.
-        """
-        has_times = self.state.version >= TIMES_SINCE
-        if self.is_recovering and not has_times:
-            return
+        """Create the ledger file if there is none, and compact it if most lines are obsolete."""
         now = self._clock.now()
         is_retry_due = not self._ledger_file.is_active and self._log_retry_timer.start_if_due(now)
         if is_retry_due or self._ledger_file.needs_compaction(len(self.ledger)):
@@ -864,8 +857,7 @@ class GrantManager:
             )
         else:
             self._ledger_file.continue_rewrite()
-        if has_times:
-            self._ledger_file.start_logging_renewals(now)
+        self._ledger_file.start_logging_renewals(now)
 
 
 def _list_waiting_ways(waiter: Waiter) -> list[Waiter]:

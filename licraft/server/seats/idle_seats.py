@@ -34,8 +34,7 @@ class IdleSeatReturner:
             return
         before, self._idle_since_s = self._idle_since_s, {}
         state = self._context.state
-        is_needed = state.version >= idle_seats.SINCE and idle_seats.tolerates_a_failure(state)
-        if not is_needed or not self._grants.may_grant():
+        if not idle_seats.tolerates_a_failure(state) or not self._grants.may_grant():
             return
         features = state.table.features
         begin = self._next_feature if self._next_feature < len(features) else 0

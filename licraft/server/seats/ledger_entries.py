@@ -70,10 +70,7 @@ class EndEntry(msgspec.Struct, tag="-", array_like=True, gc=False):
 
 
 class RosterEntry(msgspec.Struct, tag="r", array_like=True, gc=False):
-    """A ledger file line with the tokens of clients that joined or left a shared checkout.
-
-    It is written only from state version 5 on, after which no earlier release reads the file.
-    """
+    """A ledger file line with the tokens of clients that joined or left a shared checkout."""
 
     id: str
     joined: tuple[str, ...]
@@ -100,10 +97,6 @@ class RecoveryEntry(msgspec.Struct, tag="u", array_like=True, gc=False):
 
     renewed_s: float | None
     unconfirmed: dict[str, int]
-
-
-TIMES_SINCE = 7
-"""The state version from which those two lines are written. Earlier releases cannot read them."""
 
 
 class MovedIndexEntry(msgspec.Struct, tag="m", array_like=True, gc=False):

@@ -75,8 +75,7 @@ class CheckoutQuery(msgspec.Struct, tag="search", array_like=True):
     """A query for the checkouts of `server`, sent to that server or to the leader.
 
     `user` is matched in the same way as in policies. `text` is a substring of the user, host or
-    application name. `feature` may also be a product. Empty fields match all. Only servers that
-    support version 3 of the replicated state format understand this query.
+    application name. `feature` may also be a product. Empty fields match all.
     """
 
     server: str
@@ -101,7 +100,7 @@ class CheckoutQuery(msgspec.Struct, tag="search", array_like=True):
 
 
 class LargestCheckoutQuery(CheckoutQuery, tag="largest"):
-    """A query for only the largest matching checkout. It needs state version 4."""
+    """A query for only the largest matching checkout."""
 
 
 class RevokePeerRequest(msgspec.Struct, tag="strike", array_like=True):
@@ -114,8 +113,7 @@ class EndedCheckoutsReport(msgspec.Struct, tag="over", array_like=True):
     """A message that tells a peer which of the sender's checkouts have ended permanently.
 
     The peer records them, so that their tokens cannot be used to get seats again. The response is
-    an empty `RevokePeerResponse`. Only servers that support version 3 of the replicated state
-    format understand this message.
+    an empty `RevokePeerResponse`.
     """
 
     ids: list[str]
@@ -180,7 +178,7 @@ class LendableSeats(msgspec.Struct, array_like=True):
     collected: int = 0
     """The unused seats that it would lend only for a request that comes before `queue_key`."""
     queue_key: int = 0
-    """The key of its first request that waits for seats. Earlier releases omit both fields."""
+    """The key of its first request that waits for seats."""
 
 
 encode = msgspec.msgpack.Encoder().encode
@@ -188,15 +186,15 @@ decode_checkout = msgspec.msgpack.Decoder(ReportedCheckout).decode
 
 
 def _declare_ledger_rpc[RequestT: msgspec.Struct, ResponseT](
-    request: type[RequestT], response: Codec[ResponseT], since: int = 0
+    request: type[RequestT], response: Codec[ResponseT]
 ) -> Rpc[RequestT, ResponseT]:
     """Declare a peer RPC whose requests are recognized by their type tag, not by a prefix."""
     tag = str(request.__struct_config__.tag)
-    return Rpc(b"", msgpack_codec(request), response, since, flushes_ledger=True, tag=tag)
+    return Rpc(b"", msgpack_codec(request), response, flushes_ledger=True, tag=tag)
 
 
 def _encode_plain_listing(result: CheckoutQueryResult) -> bytes:
-    """Encode a `CheckoutListing` as older releases do: without the total or empty products."""
+    """Encode a `CheckoutListing` without the total or empty products."""
     rows = [
         each if each.product or each.idle_s else msgspec.structs.astuple(each)[:-2]
         for each in result.checkouts
@@ -209,10 +207,8 @@ _WITHOUT_TOTAL = msgpack_codec(CheckoutQueryResult, _encode_plain_listing)
 REPORT_RPC = _declare_ledger_rpc(LedgerReport, msgpack_codec(LedgerReportAck))
 LIST_OWN_RPC = _declare_ledger_rpc(ListLedgerRequest, _WITHOUT_TOTAL)
 LIST_REPORTED_RPC = _declare_ledger_rpc(ListReportedRequest, _WITHOUT_TOTAL)
-SEARCH_RPC = _declare_ledger_rpc(CheckoutQuery, msgpack_codec(CheckoutQueryResult), since=3)
-LARGEST_RPC = _declare_ledger_rpc(LargestCheckoutQuery, msgpack_codec(CheckoutQueryResult), since=4)
+SEARCH_RPC = _declare_ledger_rpc(CheckoutQuery, msgpack_codec(CheckoutQueryResult))
+LARGEST_RPC = _declare_ledger_rpc(LargestCheckoutQuery, msgpack_codec(CheckoutQueryResult))
 REVOKE_RPC = _declare_ledger_rpc(RevokePeerRequest, msgpack_codec(RevokePeerResponse))
-TOMBSTONES_RPC = _declare_ledger_rpc(
-    EndedCheckoutsReport, msgpack_codec(RevokePeerResponse), since=3
-)
+TOMBSTONES_RPC = _declare_ledger_rpc(EndedCheckoutsReport, msgpack_codec(RevokePeerResponse))
 UNUSED_RPC = _declare_ledger_rpc(LendableSeatsRequest, msgpack_codec(LendableSeats))

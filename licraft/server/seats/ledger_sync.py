@@ -360,14 +360,14 @@ class LedgerSync:
         return CheckoutQueryResult([], False, None)
 
     async def _query_peer(self, query: CheckoutQuery, peer: str) -> CheckoutQueryResult:
-        """Query a peer's checkouts, or request a plain listing if its release has no queries."""
+        """Query a peer's checkouts, with a plain listing if that will do."""
         peers = self._context.peers
         if isinstance(query, LargestCheckoutQuery):
             return await peers.call(peer, LARGEST_RPC, query, _RPC_TIMEOUT_S)
         searches = query.text or query.id or query.silent_s or query.from_s
-        if (searches or query.limit < LIST_LIMIT) and peers.supports(peer, SEARCH_RPC):
+        if searches or query.limit < LIST_LIMIT:
             return await peers.call(peer, SEARCH_RPC, query, _RPC_TIMEOUT_S)
-        plain = query.feature, query.user, LIST_LIMIT if searches else query.limit
+        plain = query.feature, query.user, query.limit
         if peer == query.server:
             return await peers.call(peer, LIST_OWN_RPC, ListLedgerRequest(*plain), _RPC_TIMEOUT_S)
         request = ListReportedRequest(query.server, *plain)

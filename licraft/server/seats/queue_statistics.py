@@ -9,9 +9,6 @@ from licraft.server.seats.feature_queue import FeatureQueue
 from licraft.server.seats.wait_queue import WaitQueue
 from licraft.server.seats.waiters import Waiter
 
-_REPORTING_MIN_VERSION = 4
-"""The first state version in which servers report their wait counts with each lease renewal."""
-
 
 def visible_waiters(queue: FeatureQueue | None) -> list[Waiter]:
     """Return a queue's waiting requests for listings, without counting a client twice.
@@ -74,14 +71,6 @@ def pool_wait_counts(
             for reason, (requests, seats) in other.waiting.get(feature, {}).items():
                 _add_to_counts(counts, reason, requests, seats)
     return counts
-
-
-def has_complete_wait_counts(state: PoolState) -> bool:
-    """Return whether `pool_wait_counts` covers all servers.
-
-    Older releases do not report their counts.
-    """
-    return state.version >= _REPORTING_MIN_VERSION
 
 
 def wanted_seats(counts: WaitCounts) -> int:

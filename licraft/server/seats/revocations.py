@@ -102,8 +102,6 @@ class Revoker:
 
     async def _commit_fence(self, command: FenceCheckout) -> bool | None:
         """Return whether a fence was committed, or None if the log cannot record it."""
-        if self._context.state.version < FenceCheckout.SINCE:
-            return None
         try:
             effect = (await self._context.proposer.submit(command)).effect
         except ProposalError:
@@ -121,8 +119,7 @@ class Revoker:
         report = EndedCheckoutsReport([client_tombstone_key(checkout.id, client)])
         calls = [
             context.peers.try_call(name, TOMBSTONES_RPC, report, _RPC_TIMEOUT_S)
-            for name in sorted(context.raft_status().connected)
-            if context.peers.supports(name, TOMBSTONES_RPC)
+            for name in context.list_started_peers()
         ]
         await asyncio.gather(*calls)
         return True

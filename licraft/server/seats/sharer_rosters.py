@@ -32,13 +32,11 @@ from licraft.server.seats.tokens import decode_trusted_token
 from licraft.server.seats.tombstones import EndState
 from licraft.util.clock import Clock
 
-ROSTER_MIN_VERSION = 5
-"""The first state version in which all servers understand rosters and `SharerMark`."""
 _MAX_HANDED_OVER = 1_000
 """A longer roster is not put into the Raft log, but rebuilt by the seat's new server."""
 _MAX_DROPPED_PER_TICK = 250
 LEGACY_SUFFIX = re.compile(r"(\+[0-9]+)+\Z")
-"""What servers of earlier releases append to the client ID in the token of a client that joins."""
+"""What servers before 0.5 appended to the client ID in the token of a client that joins."""
 
 
 @dataclass(slots=True)
@@ -78,7 +76,7 @@ def mark_of(fields: TokenFields) -> SharerMark:
 
 
 def sent_identity(fields: TokenFields) -> ClientIdentity:
-    """Return a token's client without the suffix that it has for servers of earlier releases."""
+    """Return a token's client without the suffix that a ledger file from before 1.2 may have."""
     client = fields.client
     mark = fields.sharer
     return client._replace(id=client.id.removesuffix(_suffix(mark))) if mark else client
@@ -156,8 +154,7 @@ class SharerRosters:
         roster = self.by_id.get(id)
         if roster is None or not roster.is_complete or len(roster.sharers) > _MAX_HANDED_OVER:
             return ()
-        is_understood = self._grants.state.version >= ROSTER_MIN_VERSION
-        return tuple(each.token for each in roster.sharers.values()) if is_understood else ()
+        return tuple(each.token for each in roster.sharers.values())
 
     def receive(self, checkout: LedgerCheckout, tokens: Iterable[str]) -> None:
         """Take over the complete roster of a checkout that has moved here."""
@@ -178,12 +175,9 @@ class SharerRosters:
     def _record_change(
         self, roster: Roster, joined: tuple[str, ...] = (), left: tuple[str, ...] = ()
     ) -> None:
-        if self._grants.state.version >= ROSTER_MIN_VERSION:
-            if roster.id not in self._file.rosters:
-                joined = tuple(each.token for each in roster.sharers.values())
-            self._file.append_roster_change(
-                RosterEntry(roster.id, joined, left, roster.is_complete)
-            )
+        if roster.id not in self._file.rosters:
+            joined = tuple(each.token for each in roster.sharers.values())
+        self._file.append_roster_change(RosterEntry(roster.id, joined, left, roster.is_complete))
         checkout = self._grants.ledger.get(roster.id)
         if checkout is not None and roster.sharers:
             self._list_under_present_client(checkout, roster)
@@ -213,14 +207,6 @@ class SharerRosters:
     ) -> str:
         """Return a token for one more client of a seat."""
         grants = self._grants
-        mark = details.sharer
-        if mark is not None and grants.state.version < ROSTER_MIN_VERSION:
-            # Servers of earlier releases distinguish sharers by their client IDs, and recognize
-            # them only if they spell their user and host in the same way.
-            alike = {
-                kind: getattr(seat.client, kind) for kind in ("user", "host") if kind in mark.rule
-            }
-            client = client._replace(id=client.id + _suffix(mark), **alike)
         return grants.token_issuer.issue(
             seat.id, seat.feature, seat.count, grants.server, grants.incarnation, client, details
         )

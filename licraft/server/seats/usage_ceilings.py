@@ -20,7 +20,6 @@ from threading import Lock
 
 import msgspec
 
-from licraft.core.rules.checkout_moves import RECEIVED_SINCE
 from licraft.errors import DataError
 from licraft.server.consensus.background_tasks import IntervalTimer
 from licraft.server.context import ServerContext
@@ -112,7 +111,7 @@ class UsageCeilings:
     def tick(self, *, slow_disk: bool) -> None:
         """Raise or lower the ceilings in the background."""
         context = self._context
-        if context.state.version < RECEIVED_SINCE or context.tasks.is_running(_WRITE_TASK):
+        if context.tasks.is_running(_WRITE_TASK):
             return
         ceilings = self._latest
         if slow_disk:

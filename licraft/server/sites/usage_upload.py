@@ -65,7 +65,7 @@ _LOAD, _MAX_REST_S = 0.15, 0.5
 """The share of its time that a parent's server spends on uploads, and its longest pause."""
 
 BATCH_RPC: Rpc[CopyProgress, LogBatch | None] = Rpc(
-    b"usage batch:", msgpack_codec(CopyProgress), msgpack_codec(LogBatch | None), since=4
+    b"usage batch:", msgpack_codec(CopyProgress), msgpack_codec(LogBatch | None)
 )
 """Requests the next batch of a peer's own log. The response is None if that cannot be read."""
 
@@ -198,8 +198,7 @@ class UsageUploader:
         """Read the log of the server that has been running longest, which has missed the least."""
         context = self._context
         latest = self._events.latest
-        connected = context.raft_status().connected
-        peers = [name for name in sorted(connected) if context.peers.supports(name, BATCH_RPC)]
+        peers = context.list_started_peers()
 
         def find_start_time(name: str) -> int:
             return int(latest[name].rsplit(".", 2)[1]) if name in latest else 0

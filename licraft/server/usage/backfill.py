@@ -49,7 +49,7 @@ class _ChunkRequest(msgspec.Struct, array_like=True):
 
 type AppendLines = Callable[[list[bytes]], None]
 
-USAGE_RPC = Rpc(b"usage:", msgpack_codec(_ChunkRequest), RAW, since=3)
+USAGE_RPC = Rpc(b"usage:", msgpack_codec(_ChunkRequest), RAW)
 """Requests a part of a peer's usage log."""
 
 
@@ -84,7 +84,7 @@ class UsageBackfill:
         others = [
             s.name for s in state.servers.values() if s.is_active and s.name != self._context.name
         ]
-        if others and state.version >= USAGE_RPC.since and status.connected >= set(others):
+        if others and status.connected >= set(others):
             self._due_s = float("inf")
             self._context.tasks.start(self._fetch_history_or_retry_later(others))
 

@@ -50,10 +50,10 @@ class _UpdateRequest(msgspec.Struct, array_like=True):
     checkouts_version: int
 
 
-VERSIONS_RPC = Rpc(b"site logs:", EMPTY, msgpack_codec(list[_CopyVersion]), since=4)
+VERSIONS_RPC = Rpc(b"site logs:", EMPTY, msgpack_codec(list[_CopyVersion]))
 """Lists the copies that a peer has."""
 UPDATE_RPC: Rpc[_UpdateRequest, CopyUpdate | None] = Rpc(
-    b"site log:", msgpack_codec(_UpdateRequest), msgpack_codec(CopyUpdate | None), since=4
+    b"site log:", msgpack_codec(_UpdateRequest), msgpack_codec(CopyUpdate | None)
 )
 """Requests the next batch of a peer's copy. The response is None if that cannot be read."""
 

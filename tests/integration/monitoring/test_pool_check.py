@@ -43,9 +43,7 @@ def test_each_alert_is_reported_once_when_raised_and_when_resolved(make_pool, tm
     assert check() == (3, "")
 
 
-def test_alerts_seen_by_an_earlier_release_are_not_repeated_or_falsely_resolved(
-    make_pool, tmp_path
-):
+def test_alerts_that_0_3_saved_as_text_are_reported_once_more_and_not_resolved(make_pool, tmp_path):
     pool = make_pool(servers=1)
     seen = tmp_path / "check.json"
     gone = "cad over by 2: falling as seats come back"
@@ -53,9 +51,10 @@ def test_alerts_seen_by_an_earlier_release_are_not_repeated_or_falsely_resolved(
     seen.write_text(
         json.dumps(["no license is installed: licraft license install FILE", gone, advice])
     )
-    for printed in (f"resolved: {gone}\n", ""):
-        done = pool.licraft("check", "--seen", str(seen))
-        assert (done.returncode, done.stdout) == (1, printed)
+    first, second = (pool.licraft("check", "--seen", str(seen)) for _ in range(2))
+    assert "no license is installed" in first.stdout
+    assert "resolved" not in first.stdout
+    assert (first.returncode, second.returncode, second.stdout) == (1, 1, "")
 
 
 def test_pool_sends_notifications_through_a_command(make_pool):

@@ -54,8 +54,6 @@ class LedgerOracle:
     written to disk. `begins_s` is the earliest time of the next attempt to create a file.
     """
 
-    keeps_deadlines = True
-    """Whether the file has the times of renewals, which are valid until a reboot."""
     ttl_s: float
     seats: dict[str, int]
     licensed: dict[str, bool]
@@ -167,7 +165,7 @@ class LedgerOracle:
         )
         if known and disk is not None:
             for id, row in disk.rows.items():
-                is_timed = self.keeps_deadlines and disk.boot == boot
+                is_timed = disk.boot == boot
                 self.rows[id] = row if is_timed else replace(row, until_s=now_s + self.ttl_s)
             self.saved_index = disk.moved_index
         self.has_had_file = known

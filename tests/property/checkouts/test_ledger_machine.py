@@ -27,6 +27,7 @@ from licraft.core.command_outcomes import DenialCode
 from licraft.core.seats.allocation_table import FeatureSeats
 from licraft.core.seats.borrow_types import BorrowReason
 from licraft.core.seats.ledger import CheckoutLedger, LedgerCheckout
+from licraft.core.state_version import LATEST_STATE_VERSION
 from licraft.policies.rule import DEFAULT_PRIORITY
 from licraft.server.consensus.replicated_state import ReplicatedState
 from licraft.server.events.stream import EventStream
@@ -34,7 +35,6 @@ from licraft.server.seats import ledger_file
 from licraft.server.seats.checkout_ownership import derive_unused_id
 from licraft.server.seats.feature_queue import FeatureQueue
 from licraft.server.seats.grants import GrantManager
-from licraft.server.seats.ledger_entries import TIMES_SINCE
 from licraft.server.seats.ledger_file import LedgerFile
 from licraft.server.seats.saved_ledger import SavedLedger
 from licraft.server.seats.tombstones import EndState, Tombstones
@@ -52,8 +52,6 @@ STEPS = 20
 class LedgerMachine(RuleBasedStateMachine):
     """One server and its ledger file, across several restarts."""
 
-    state_version = TIMES_SINCE
-
     def __init__(self) -> None:
         super().__init__()
         self.slept = set[str]()
@@ -65,7 +63,7 @@ class LedgerMachine(RuleBasedStateMachine):
         self.pool.state = licensed(0).state
         state = self.pool.state
         state.secret, state.ttl_s, state.drift = "ab" * 32, TTL_S, DRIFT
-        state.version = self.state_version
+        state.version = LATEST_STATE_VERSION
         for name in FEATURES:
             state.table.features[name] = FeatureSeats(
                 name, SEATS, deployed=SEATS, allocations={ALPHA: SEATS}
@@ -73,7 +71,6 @@ class LedgerMachine(RuleBasedStateMachine):
         self.oracle = LedgerOracle(
             TTL_S * (1 + DRIFT), dict.fromkeys(FEATURES, SEATS), dict.fromkeys(FEATURES, True)
         )
-        self.oracle.keeps_deadlines = self.state_version >= TIMES_SINCE
         self.boot, self.incarnation = 1, 1
         self.waiters: list[tuple[Request, Waiter]] = []
         self.grants = self.start()
@@ -450,14 +447,8 @@ def _copies_one_part_at_a_time(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(ledger_file, "_REWRITE_BATCH_SIZE", 1)
 
 
-class MixedPoolLedgerMachine(LedgerMachine):
-    state_version = TIMES_SINCE - 1
-
-
 TestLedger = LedgerMachine.TestCase
 TestLedger.settings = examples(2)
-TestMixedPoolLedger = MixedPoolLedgerMachine.TestCase
-TestMixedPoolLedger.settings = examples(0.5)
 
 
 def test_a_checkout_that_is_copied_to_a_new_file_later_keeps_its_own_deadline():

@@ -157,10 +157,7 @@ def test_the_second_release_receives_unchanged_rpcs() -> None:
             events = [e for body in asked if body[:7] == b"events:" for e in unpack(body[7:])]
             granted = [json.loads(event) for event in events if b'"granted"' in event]
             assert [(event["checkout"], event["count"]) for event in granted] == [("a-1", 2)]
-            beta = pool.server("alpha").state.servers["beta"]
-            today, beta.max_state_version = beta.max_state_version, 2
             await pool.server("alpha").admin.queue.list_waiting("", "")
-            beta.max_state_version = today
             assert b"queue?" in asked
             await pool.server("alpha").check("cad", 7, "", "ann", "ws1")
             assert pack(["unused", "cad"]) in asked
@@ -210,7 +207,8 @@ def test_rpcs_of_the_third_release_are_answered():
             assert unpack(await ask(b"service:log")) == [True, [], []]
             assert await ask(b"policy:number: 1\n") == b""
 
-            alerts = ["", ["the disk is nearly full"], "", None, True, ["disk"]]
+            alert = {"text": "the disk is nearly full", "topic": "files", "code": "disk_full"}
+            alerts = ["", [alert["text"]], "", None, True, ["files"], [alert]]
             assert await ask(b"trouble:" + pack(alerts)) == b""
             assert "the disk is nearly full" in " ".join(
                 pool.server("alpha").admin.views.pool_status().trouble
@@ -266,14 +264,6 @@ def test_the_third_release_receives_the_rpcs_that_it_knows():
             received = recorded_requests(pool, "beta")
             await pool.advance(15)
             assert unpack(payloads(received, b"trouble:")[-1])[:6] == ["", [], "", None, False, []]
-
-    run_virtual(program())
-
-
-def test_the_fourth_release_is_told_to_use_its_own_tls_ticket_key():
-    async def program():
-        async with InProcessPool(2) as pool:
-            assert unpack(await pool.engine("beta").ask("alpha", b"ticket-salt?", 2.0)) is None
 
     run_virtual(program())
 

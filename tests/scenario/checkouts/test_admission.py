@@ -365,6 +365,7 @@ async def test_a_holder_keeps_its_kind_of_place_through_an_upgrade(hold, monkeyp
     async with open_office() as office:
         await office.install(office.named(3, options=BASIC), office.named(1, options=PRO))
         await office.leave(await office.ask("bob"))
+        await office.leave(await office.ask("ann", options=ASK_PRO))
         assert is_granted(await hold(office, "ann", options=ASK_PRO))
         await restart_upgraded(office.pool, monkeypatch)
         await office.pool.advance(5.0)

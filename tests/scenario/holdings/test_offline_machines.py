@@ -5,12 +5,12 @@ it.
 import asyncio
 
 import pytest
-from support.virtual.older_data import restart_upgraded, write_state_version
 
 from licraft.offline.ticket import parse_ticket
 from licraft.schema.checkouts import ClientInfo
 from licraft.schema.offline import OfflineRenewal, OfflineRequest, OfflineReturn
 from licraft.schema.problems import Problem
+from licraft.server.checkout.offline import OfflineCheckoutHandler
 
 DAY_S = 86_400.0
 LAP7 = ["name.lap7", "system.12", "board.34", "disk.56", "card.78"]
@@ -124,14 +124,13 @@ async def test_machine_fingerprint_is_never_disclosed(pool):
 async def test_seat_issued_by_an_older_release_is_bound_to_the_first_machine_that_renews_it(
     pool, monkeypatch
 ):
-    """An older release does not store the machine, because it shows that field to everyone."""
-    write_state_version(monkeypatch, 2)
+    """Release 0.2 did not store the machine."""
+    monkeypatch.setattr(OfflineCheckoutHandler, "_encode_fingerprint", lambda *_: "")
     async with pool:
         await pool.install({"cad": 5})
         key = ticket((await checkout_offline(pool, LAP7))[1]).key
         assert pool.server(pool.leader).state.pool_held["lap"].held_for == ""
-        assert (await checkout_offline(pool, LAP7))[0] == 200
-        await restart_upgraded(pool, monkeypatch)
+        monkeypatch.undo()
         assert (await checkout_offline(pool, LAP7))[0] == 400, "it may be anybody's"
         answers = await asyncio.gather(
             renew(pool, key, LAP7, "alpha"), renew(pool, key, OTHER, "beta")

@@ -9,13 +9,10 @@ from dataclasses import replace
 from datetime import date
 from itertools import takewhile
 
-import msgspec
 import pytest
 from support.network.loopback import free_ports
 from support.virtual.scenario_helpers import must_checkout
 
-from licraft.alerts import legacy_alerts
-from licraft.alerts.alerts import alert_identity_key
 from licraft.alerts.codes import CODES
 from licraft.schema.checkouts import CheckoutRequest
 from licraft.server.consensus.admin_identity import REQUESTER, AdminRequester
@@ -255,12 +252,6 @@ async def test_alert_is_delivered_once_even_if_the_leader_crashes(message, peopl
         for name in {"alpha", FAULTY_SERVER} & set(pool.running):
             seen = pool.server(name).admin.views.pool_status()
             assert [line.text for line in seen.concerns] == seen.trouble
-            for concern in seen.concerns:  # An older release needs only the alert's parameters.
-                reworded = msgspec.structs.replace(concern, text="reworded")
-                assert alert_identity_key(
-                    legacy_alerts.parse_legacy_alert(legacy_alerts.legacy_text(reworded))
-                ) == alert_identity_key(concern)
-                assert "reworded" not in legacy_alerts.legacy_key(reworded)
             places = {(c.topic, c.about) for c in seen.concerns if is_about(message, c.text)}
             assert (place[0], name if place[1] == QUERIED_SERVER else place[1]) in places
     for lines in got(message):

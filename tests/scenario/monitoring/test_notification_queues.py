@@ -4,10 +4,9 @@ import asyncio
 from itertools import pairwise
 
 import pytest
-from support.virtual.older_data import write_state_version
 
 from licraft.alerts import alerts
-from licraft.core import state_version
+from licraft.alerts.alerts import alert_identity_key
 from licraft.core.log.commands import RecordAlerts
 from licraft.core.rules.alerts import MAX_TRACKED_ALERTS
 from licraft.schema.pool import PoolSettings
@@ -291,36 +290,13 @@ def expiring(days, **more):
     )
 
 
-async def upgrade(pool, monkeypatch):
-    monkeypatch.undo()
-    for name in reversed(pool.names):
-        await pool.stop(name)
-        pool.start(name)
-        pool.watch(name)
-        await pool.advance(8.0)
-    await pool.until(
-        lambda: pool.server("alpha").state.version == state_version.LATEST_STATE_VERSION
-    )
-
-
-async def test_notifications_of_an_old_leader_are_neither_repeated_nor_resolved(good, monkeypatch):
-    write_state_version(monkeypatch, 3)
-    old = {
-        "cad (N seats): expires on N, soon, at the end of the day (UTC)": (
-            "cad (6 seats): expires on 2027-01-18, in 12 days, at the end of the day (UTC)"
-        )
-    }
+async def test_an_alert_that_is_stored_as_text_is_raised_again_without_an_all_clear(good):
+    key, text = "cad (N seats): expires on N, soon", "cad (6 seats): expires on 2027-01-18"
     async with Pool(good) as pool:
         await pool.set_alerts(expiring(11), for_s=0.0)
-        told = tuple((key, False) for key in old)
         await pool.server("alpha")._context.proposer.submit(
-            RecordAlerts("alpha", tuple(old.items()), told=told)
+            RecordAlerts("alpha", ((key, text),), told=((key, False),))
         )
         await pool.advance(60.0)
-        await upgrade(pool, monkeypatch)
-        await pool.advance(60.0)
-        assert good.states("license_expiry") == []
-        await pool.set_alerts(expiring(7), for_s=60.0)
-        await pool.set_alerts()
-        assert good.states("license_expiry") == ["begun", "over"]
-        assert not pool.server("beta").state.tracked_alerts
+        assert (good.states("license_expiry"), good.states("other")) == (["begun"], [])
+        assert list(pool.server("beta").state.tracked_alerts) == [alert_identity_key(expiring(11))]

@@ -3,7 +3,6 @@
 import codecs
 from datetime import date, timedelta
 
-import msgspec
 import pytest
 
 from licraft.alerts import alerts
@@ -14,7 +13,6 @@ from licraft.cli.common.views.pool_summary import format_pool_summary
 from licraft.schema.checkouts import CheckoutRequest, ClientInfo
 from licraft.schema.offline import OfflineRequest
 from licraft.schema.pool import Concern, PoolSettings
-from licraft.server.health.gossip import ALERTS_RPC
 from licraft.testing import InProcessPool
 
 DAY_S = 86_400
@@ -70,7 +68,9 @@ async def run_pool_with_many_alerts():
                 for c in collect_health_items(view)
             ],
             "headline": format_pool_summary(view, []),
-            "metrics": [m for m in metrics if m.startswith(("licraft_trouble", "licraft_alerts"))],
+            "metrics": [
+                m for m in metrics if m.startswith(("licraft_trouble_lines", "licraft_alerts"))
+            ],
             "notices": sorted(server.state.tracked_alerts),
             "sent": len(channel.lines),
         }, view.trouble
@@ -141,20 +141,6 @@ async def test_without_a_quorum_the_survivor_names_the_servers_that_it_cannot_re
         pool.crash("gamma")
         await pool.advance(15.0)
         assert [c.about for c in alerts_with_code(pool, "server_unreachable")] == ["beta", "gamma"]
-
-
-async def test_the_report_of_an_earlier_release_becomes_structured():
-    line = "server gamma: its peer certificate expires on 2027-01-18: give it a new one"
-    async with InProcessPool(3) as pool:
-        await pool.install({"cad": 3})
-        await pool.advance(5.0)
-        report = msgspec.msgpack.encode(["is stopping", [line]])
-        await pool.engine("gamma").ask("alpha", ALERTS_RPC.prefix + report, 1.0)
-        keys = [
-            alerts.alert_identity_key(concern)
-            for concern in pool.server("alpha").admin.views.pool_status().concerns
-        ]
-        assert keys == ["server_stopping/gamma", "certificate_expiry/gamma/peer_tls"]
 
 
 async def test_a_weak_secret_is_not_named_in_the_metrics_or_for_clients():

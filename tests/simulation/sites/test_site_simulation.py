@@ -58,9 +58,9 @@ def renew_for_whole_ttl(self, entries):
         entry.result.ttl = entry.result.ttl and ttl
 
 
-def drop_later_codes(update, shared, parent_key, own_key, state_version):
+def drop_later_codes(update, shared, parent_key, own_key):
     shared.all_codes = []
-    return _convert_catalog(update, shared, parent_key, own_key, state_version)
+    return _convert_catalog(update, shared, parent_key, own_key)
 
 
 async def admit_any_new_pool(self, name, request):

@@ -1,6 +1,8 @@
 """Makes the stored data of a release before 1.2, for tests of what an upgrade does with it."""
 
 from licraft.core import state_version
+from licraft.core.log.commands import RecordFirstUse, TakePlaces
+from licraft.server.checkout.acquisition import acquire
 
 
 def write_state_version(monkeypatch, version):
@@ -10,6 +12,12 @@ def write_state_version(monkeypatch, version):
     """
     monkeypatch.setattr(state_version, "LATEST_STATE_VERSION", version)
     monkeypatch.setattr(state_version, "OLDEST_SERVED_VERSION", 1)
+    if version < TakePlaces.SINCE:
+        monkeypatch.setattr(acquire, "build_place_commands", _record_first_uses)
+
+
+def _record_first_uses(state, requests):
+    return [RecordFirstUse(each.feature, each.user) for each in requests]
 
 
 async def restart_upgraded(pool, monkeypatch, version=state_version.LATEST_STATE_VERSION):

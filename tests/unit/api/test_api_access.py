@@ -1,7 +1,5 @@
 """Which Authorization header grants access to which endpoint."""
 
-import zlib
-
 import pytest
 
 from licraft.api.access import AccessControl, AccessLevel, SharedTokens
@@ -47,13 +45,6 @@ def test_quotes_around_a_token_are_reported(header):
     refused = CONTROL.check_authorization(AccessLevel.ANY, header)
     assert refused is not None
     assert (refused.status, "in quotes" in refused.detail) == (401, True)
-
-
-@pytest.mark.parametrize(("token", "cause"), [(b"cli", ""), (b"adm", ""), (b"x", "token_unknown")])
-def test_the_crc_that_the_c_client_of_1_0_sends_is_recognized(token, cause):
-    header = b"Bearer fingerprint:%08x" % zlib.crc32(token)
-    refused = CONTROL.check_authorization(AccessLevel.ANY, header)
-    assert (refused.status, refused.cause or "") == (401, cause)
 
 
 def test_without_tokens_every_endpoint_is_allowed():

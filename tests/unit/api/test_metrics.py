@@ -128,6 +128,8 @@ async def test_only_a_leader_with_a_valid_lease_reports_pool_metrics():
         assert (states["up",], states["down",]) == (2, 1)
         assert seen["licraft_pool_failures_tolerated"][()] == 0
         assert seen["licraft_trouble_lines"][()] >= 2  # at each server that is left
+        (text,) = (text for (text,) in seen["licraft_trouble"] if "alpha is down" in text)
+        assert not any(map(str.isdigit, text))
         pool.crash("gamma")
         await pool.advance(8)
         seen = await figures(pool)

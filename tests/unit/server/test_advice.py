@@ -2,7 +2,6 @@
 
 import pytest
 
-from licraft.alerts.legacy_alerts import legacy_text, parse_legacy_alert
 from licraft.schema.history import FeatureHistory
 from licraft.server.health.advice import AdviceCollector
 
@@ -20,8 +19,6 @@ def topics(steps, licensed=None, offline=0, unit_shortages=None):
         unit_shortages or [step[3] > 0 for step in steps],
         in_units=unit_shortages is not None,
     )
-    for found in advice.build_advice():
-        assert parse_legacy_alert(legacy_text(found)).params == found.params
     return [found.code for found in advice.build_advice()]
 
 

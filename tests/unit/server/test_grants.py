@@ -6,8 +6,8 @@ import pytest
 from unit.server.server_bench import ANN, BOOT, Bench
 
 from licraft.core.seats.allocation_table import FeatureSeats
+from licraft.core.state_version import LATEST_STATE_VERSION
 from licraft.server.seats import grants as grants_module
-from licraft.server.seats.ledger_entries import TIMES_SINCE
 from licraft.server.seats.ledger_file import LedgerFile
 from licraft.server.seats.ledger_messages import LendableSeats
 from licraft.server.seats.tombstones import EndState
@@ -21,7 +21,7 @@ class Beta(Bench):
 
     def __init__(self, directory):
         super().__init__(directory)
-        self.state.version = TIMES_SINCE
+        self.state.version = LATEST_STATE_VERSION
         self.seats = FeatureSeats("cad", 15, deployed=15, allocations={"alpha": 5, "beta": 10})
         self.state.table.features["cad"] = self.seats
         self.grants.maintain_ledger_file()

@@ -20,16 +20,11 @@ from licraft.schema.administrators import (
 )
 from licraft.schema.problems import Problem
 from licraft.server.admin.changes.change_handlers import AdminChangeHandlers
-from licraft.server.consensus.upgrade_hints import describe_upgrade_steps
 from licraft.server.context import ServerContext
 from licraft.util.clock import format_timestamp
 from licraft.util.text_input import normalize_nfc, sanitize_name
 
 _MAX_NAME_CHARS = 64
-_SPACES_SINCE = 4
-"""The first state version that allows spaces in names. Older servers could not remove such a
-name.
-"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -128,9 +123,6 @@ class AdministratorRegistry:
             return "a name cannot have line breaks, invisible characters or encoded words"
         if name.startswith(".") or any(character in name for character in "/()"):
             return "a name cannot have a slash or parentheses, or begin with a period"
-        if " " in name and self._context.state.version < _SPACES_SINCE:
-            steps = describe_upgrade_steps(self._context.state, _SPACES_SINCE)
-            return f"a name cannot have spaces until you {steps}"
         return ""
 
 

@@ -8,7 +8,7 @@ from datetime import datetime
 from licraft.core.backup_parts import PART_BYTES, decode_backup, encode_backup, split_backup
 from licraft.core.codec import CodecError
 from licraft.core.command_outcomes import CommandEffect, DenialCode
-from licraft.core.log.commands import AddSite, RecordBackup, RestorePart, RestorePool
+from licraft.core.log.commands import RecordBackup, RestorePart, RestorePool
 from licraft.core.pool.backup import extract_backup
 from licraft.core.pool.state import PoolState
 from licraft.core.pool.state_copy import copy_state
@@ -19,7 +19,6 @@ from licraft.schema.pool import SavedPool
 from licraft.schema.problems import Problem
 from licraft.server.admin.changes.change_handlers import AdminChangeHandlers
 from licraft.server.consensus.admin_identity import REQUESTER
-from licraft.server.consensus.upgrade_hints import describe_upgrade_steps
 from licraft.server.context import ServerContext
 from licraft.util.clock import format_timestamp
 
@@ -49,11 +48,6 @@ class BackupHandler:
 
     async def record_backup(self) -> Problem | None:
         """Record that a complete backup has just been written."""
-        state = self._context.state
-        if state.is_formed and state.version < RecordBackup.SINCE:
-            steps = describe_upgrade_steps(state, RecordBackup.SINCE)
-            detail = f"cannot record backups yet: first {steps}"
-            return Problem(409, DenialCode.INVALID_REQUEST, detail)
         requester = REQUESTER.set(None)  # Routine backups would crowd changes out of the audit log.
         try:
             outcome = await self._change_handlers.commit(RecordBackup())
@@ -71,14 +65,9 @@ class BackupHandler:
             )
         if not await asyncio.to_thread(is_restorable, saved):
             return Problem(409, DenialCode.INVALID_REQUEST, _DAMAGED)
-        if (saved.sites or saved.uplink) and self._context.state.version < AddSite.SINCE:
-            steps = describe_upgrade_steps(self._context.state, AddSite.SINCE)
-            detail = f"cannot restore sites yet: first {steps}"
-            return Problem(409, DenialCode.INVALID_REQUEST, detail)
         encoded = await asyncio.to_thread(split_backup, saved)
         head, *parts = [part for part, _ in encoded]
-        fits = sum(len(data) for _, data in encoded) <= PART_BYTES
-        if fits or self._context.state.version < RestorePart.SINCE:
+        if sum(len(data) for _, data in encoded) <= PART_BYTES:
             head = saved
             parts = []
         begun = await self._change_handlers.commit(

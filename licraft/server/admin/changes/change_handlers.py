@@ -17,7 +17,6 @@ from licraft.core.leases import LEASES_PER_TTL
 from licraft.core.log.commands import (
     AddAllocations,
     AddServer,
-    BindServer,
     Command,
     Drain,
     EndOfflineCheckout,
@@ -84,7 +83,6 @@ from licraft.server.checkout.eligibility.policy_evaluator import POLICY_RPC, Pol
 from licraft.server.checkout.model.responses import ResponseBuilder
 from licraft.server.consensus.admin_identity import wrap_with_requester
 from licraft.server.consensus.pool_time import PoolTimeEstimator
-from licraft.server.consensus.upgrade_hints import describe_upgrade_steps
 from licraft.server.context import ServerContext
 from licraft.server.license.ending_checkouts import HolderLister, describe_ending_checkouts
 from licraft.server.license.expiry import format_truncated_list
@@ -234,7 +232,6 @@ class AdminChangeHandlers:
         found = await asyncio.to_thread(
             lambda: [str(doubt) for doubt in lint_policy(policy, seats, products)]
         )
-        found += map(str, self._policy_evaluator.find_unsupported_rules(policy))
         groups = await self.ldap.read_new_groups(policy)
         if isinstance(groups, Problem):
             return groups
@@ -278,11 +275,10 @@ class AdminChangeHandlers:
 
         A peer that does not respond parses the policy when it is committed.
         """
-        if self._context.state.version >= POLICY_RPC.since:
-            body = text.encode()
-            names = self._context.raft_status().connected
-            asked = (self._context.peers.call(name, POLICY_RPC, body, _READ_S) for name in names)
-            await asyncio.gather(*asked, return_exceptions=True)
+        body = text.encode()
+        names = self._context.raft_status().connected
+        asked = (self._context.peers.call(name, POLICY_RPC, body, _READ_S) for name in names)
+        await asyncio.gather(*asked, return_exceptions=True)
 
     async def reset_pool_clock(self) -> ClockAnswer | Problem:
         """Set the pool clock back to this server's wall clock time.
@@ -417,10 +413,6 @@ class AdminChangeHandlers:
     def _check_priority(self, names: Sequence[str]) -> Problem | None:
         """Explain why `names` cannot be put first in the leader priority list, if that is so."""
         state = self._context.state
-        if state.version < SetLeaderPriority.SINCE:
-            steps = describe_upgrade_steps(state, SetLeaderPriority.SINCE)
-            detail = f"cannot change the leader priority yet: first {steps}"
-            return Problem(409, DenialCode.INVALID_REQUEST, detail)
         for name in names:
             if name not in state.servers:
                 return self._unknown_server_error(name, field="servers")
@@ -509,15 +501,7 @@ class AdminChangeHandlers:
 
     def _explain_member_conflict(self, new: Member) -> str:
         """Explain why a server with this name or address cannot join the pool."""
-        state = self._context.state
-        if new.name in state.past_names and state.version < BindServer.SINCE:
-            steps = describe_upgrade_steps(state, BindServer.SINCE)
-            return (
-                f"{new.name} was removed from this pool, and its name cannot be reused yet: first "
-                f"{steps}, or choose another name, such as {new.name}2; the addresses can stay "
-                "the same"
-            )
-        for server in state.servers.values():
+        for server in self._context.state.servers.values():
             if new.name == server.name and server.removing:
                 return f"{server.name} is being removed: add it again when the removal is complete"
             if new.name == server.name:

@@ -69,7 +69,7 @@ class LdapLoginGuard:
         async with self._lock:
             self._unrecorded.clear()
             # Even without a known rejection, because this server's state may be behind.
-            while self._context.state.version >= SetLdapLogin.SINCE:
+            while True:
                 login = self._context.state.ldap_login
                 outcome = await self._commit(SetLdapLogin(login, replace(login, rejections=())))
                 if isinstance(outcome, Problem):
@@ -95,8 +95,6 @@ class LdapLoginGuard:
             login = context.state.ldap_login
             if rejection := self._list_rejections().get(digest):
                 return rejection
-            if context.state.version < SetLdapLogin.SINCE:
-                return ""
             if self._is_taken(login) and await self._wait_for_change(login):
                 continue
             outcome = await self._commit(SetLdapLogin(login, replace(login, reader=context.name)))
@@ -121,9 +119,7 @@ class LdapLoginGuard:
         return dict(self._context.state.ldap_login.rejections) | self._unrecorded
 
     def _needs_release(self) -> bool:
-        state = self._context.state
-        is_own_turn = state.ldap_login.reader == self._context.name
-        return is_own_turn or (bool(self._unrecorded) and state.version >= SetLdapLogin.SINCE)
+        return self._context.state.ldap_login.reader == self._context.name or bool(self._unrecorded)
 
     async def _release(self) -> None:
         """End this server's turn, and commit its rejections. If that fails, `tick` retries."""

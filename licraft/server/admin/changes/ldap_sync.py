@@ -20,7 +20,6 @@ from licraft.server.admin.changes.ldap_changes import LdapChanges, compare_group
 from licraft.server.admin.changes.ldap_login import LdapLoginGuard
 from licraft.server.consensus.admin_identity import REQUESTER, AdminRequester
 from licraft.server.consensus.rpc import Rpc, msgpack_codec
-from licraft.server.consensus.upgrade_hints import describe_upgrade_steps
 from licraft.server.context import ServerContext
 from licraft.system.ldap.messages import (
     READ_TIMEOUT_S,
@@ -36,7 +35,7 @@ from licraft.util.text_input import normalize_nfc, to_safe_line
 log = logging.getLogger(__name__)
 
 LDAP_RPC: Rpc[GroupQuery, DirectoryReading | None] = Rpc(
-    b"ldap:", msgpack_codec(GroupQuery), msgpack_codec(DirectoryReading | None), since=4
+    b"ldap:", msgpack_codec(GroupQuery), msgpack_codec(DirectoryReading | None)
 )
 """Has a peer read the directory. The response is None if that peer has no `ldap` section."""
 
@@ -237,11 +236,6 @@ class LdapSynchronizer:
         """
         state = self._context.state
         lines = policy.ldap_groups
-        if lines and state.version < SyncLdapGroups.SINCE:
-            steps = describe_upgrade_steps(state, SyncLdapGroups.SINCE)
-            return _refusal(
-                f"line {min(lines.values())}: the pool cannot use LDAP groups yet: first {steps}"
-            )
         retained = {name: group for name, group in state.ldap.groups.items() if name in lines}
         members = {name: group.members for name, group in retained.items()}
         if len(retained) == len(lines):
@@ -300,12 +294,10 @@ class LdapSynchronizer:
         return DirectoryReading(error=to_safe_line(error[:_MAX_ERROR_CHARS])), LdapChanges()
 
     async def _read_at_peer(self, query: GroupQuery) -> DirectoryReading:
-        peers = self._context.peers
-        for name in sorted(self._context.raft_status().connected):
-            if name != self._context.name and peers.supports(name, LDAP_RPC):
-                reading = await peers.try_call(name, LDAP_RPC, query, READ_TIMEOUT_S + 5)
-                if reading is not None:
-                    return reading
+        for name in self._context.list_started_peers():
+            reading = await self._context.peers.try_call(name, LDAP_RPC, query, READ_TIMEOUT_S + 5)
+            if reading is not None:
+                return reading
         error = "no running server has an `ldap` section in its configuration"
         return DirectoryReading(error=error)
 

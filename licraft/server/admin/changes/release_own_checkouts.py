@@ -20,7 +20,6 @@ from licraft.core.seats.pool_held_seats import (
     is_step_checkout,
     job_of_checkout,
 )
-from licraft.policies.rule import VERB_MIN_STATE_VERSION
 from licraft.schema.problems import Problem
 from licraft.schema.public_client_ids import public_client_info
 from licraft.schema.release_own_seats import OwnSeat, OwnSeatList, ReleaseRequest
@@ -29,7 +28,6 @@ from licraft.server.checkout.eligibility.policy_evaluator import CLIENT_ADDRESS,
 from licraft.server.checkout.ending.termination import SELF_RELEASE, CheckoutTerminator
 from licraft.server.checkout.modes.sharing import SharedSeatManager
 from licraft.server.consensus.admin_identity import REQUESTER, AdminRequester
-from licraft.server.consensus.upgrade_hints import describe_upgrade_steps
 from licraft.server.context import ServerContext
 from licraft.server.events.stream import product_view
 from licraft.server.seats.ledger_messages import CheckoutQuery, ReportedCheckout
@@ -153,13 +151,7 @@ class OwnCheckoutsHandler:
                 "application, or ask an administrator to revoke the seat"
             )
             return Problem(403, DenialCode.EXCLUDED, detail, cause="no_rule")
-        if self._context.state.version < VERB_MIN_STATE_VERSION[SELF_RELEASE]:
-            steps = describe_upgrade_steps(
-                self._context.state, VERB_MIN_STATE_VERSION[SELF_RELEASE]
-            )
-            cause = "old_servers"
-            detail = f"seats cannot be released yet: an administrator must {steps}"
-        elif is_step_checkout(checkout.id):
+        if is_step_checkout(checkout.id):
             cause = "booked"
             detail = (
                 f"this seat is booked for job {job_of_checkout(checkout.id)}: end the job to "

@@ -20,7 +20,6 @@ from licraft.schema.public_client_ids import public_client_info
 from licraft.schema.release_requests import Ask, AskList, AskRequest
 from licraft.server.checkout.eligibility.policy_evaluator import CLIENT_ADDRESS
 from licraft.server.checkout.heartbeat import HeartbeatsResult
-from licraft.server.consensus.upgrade_hints import describe_upgrade_steps
 from licraft.server.context import ServerContext
 from licraft.server.events.stream import EventStream, StoredEvent, product_view
 from licraft.server.seats.grants import GrantManager
@@ -33,8 +32,6 @@ COOLDOWN_S = 600.0
 MAX_PER_ADDRESS = 10
 MAX_REQUESTS = 1000
 """The limits on release requests per cooldown period: from one address, and in the whole pool."""
-_SINCE = 3
-"""The first state version whose servers forward release requests to holders."""
 
 type HeartbeatHandler = Callable[[HeartbeatRequest], HeartbeatsResult | Awaitable[HeartbeatsResult]]
 
@@ -70,10 +67,6 @@ class ReleaseRequests:
             return Problem(
                 400, DenialCode.INVALID_REQUEST, "the requester's name is required", field="by"
             )
-        if self._context.state.version < _SINCE:
-            steps = describe_upgrade_steps(self._context.state, _SINCE)
-            detail = f"release requests are not available yet: an administrator must {steps}"
-            return Problem(409, DenialCode.INVALID_REQUEST, detail)
         if (refusal := self._check_rate_limits(id)) is not None:
             return refusal
         held = self._grants.ledger.get(id) or await self._ledger_sync.find_checkout(servers, id)

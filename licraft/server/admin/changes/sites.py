@@ -23,7 +23,6 @@ from licraft.schema.sites import SiteChange, SiteFile, SiteSettings, SiteWriteOf
 from licraft.server.admin.changes.change_handlers import AdminChangeHandlers
 from licraft.server.admin.views.site_views import unknown_site_error
 from licraft.server.consensus.pool_key import PoolKey
-from licraft.server.consensus.upgrade_hints import describe_upgrade_steps
 from licraft.server.context import ServerContext
 from licraft.server.license.expiry import format_truncated_list
 from licraft.server.sites.messages import certificate_text
@@ -105,13 +104,7 @@ class SiteHandlers:
                 reason += f"try again when its seats of {held} are checked in (`licraft holders`)"
             else:
                 reason += "to change its name or parent, first run `licraft site leave`"
-        if state.version >= LeaveParent.SINCE:
-            command = JoinParent(connection, file.replace, int(self._context.clock.wall()))
-        elif file.replace:
-            detail = "to replace another pool, first upgrade and start all servers of this one"
-            return Problem(409, DenialCode.INVALID_REQUEST, detail)
-        else:
-            command = JoinParent(connection)
+        command = JoinParent(connection, file.replace, int(self._context.clock.wall()))
         return await self._commit(file.site, command, reason)
 
     async def leave(self) -> SiteChange | Problem:
@@ -123,13 +116,6 @@ class SiteHandlers:
         return await self._commit(uplink.connection.site, LeaveParent(), reason)
 
     async def _commit(self, name: str, command: Command, refusal: str) -> SiteChange | Problem:
-        state = self._context.state
-        if state.version < command.SINCE:
-            steps = describe_upgrade_steps(state, command.SINCE)
-            detail = (
-                f"sites need this release of licraft on every server of the pool: first {steps}"
-            )
-            return Problem(409, DenialCode.INVALID_REQUEST, detail)
         outcome = await self._change_handlers.commit(command)
         if isinstance(outcome, Problem):
             return outcome

@@ -23,7 +23,6 @@ from licraft.server.admin.process.log_buffer_and_signals import LogBufferAndSign
 from licraft.server.consensus.admin_identity import REQUESTER, AdminRequester
 from licraft.server.consensus.rpc import EMPTY, TEXT, Rpc, msgpack_codec
 from licraft.server.consensus.server_lease import ServerLease
-from licraft.server.consensus.upgrade_hints import describe_upgrade_steps
 from licraft.server.context import ServerContext
 
 log = logging.getLogger(__name__)
@@ -65,11 +64,11 @@ class ReloadableFiles(Protocol):
         """
 
 
-SERVICE_RPC = Rpc(b"service:", TEXT, msgpack_codec(_ProcessStatus), since=SignalServer.SINCE)
+SERVICE_RPC = Rpc(b"service:", TEXT, msgpack_codec(_ProcessStatus))
 """Requests the status of a server's process. The text is `log`, an order, or empty."""
-RELOAD_RPC = Rpc(b"service:reload-and-report", EMPTY, msgpack_codec(list[ReloadStep]), since=4)
+RELOAD_RPC = Rpc(b"service:reload-and-report", EMPTY, msgpack_codec(list[ReloadStep]))
 """Reloads a server's files, and returns the result of each step."""
-CHECK_RESTART_RPC = Rpc(b"service:check-restart", EMPTY, msgpack_codec(str), since=4)
+CHECK_RESTART_RPC = Rpc(b"service:check-restart", EMPTY, msgpack_codec(str))
 """Returns the reason why a server could not start again, or an empty string."""
 
 
@@ -99,8 +98,6 @@ class ProcessControl:
 
     async def reload(self, server: str) -> ReloadReport | Problem:
         """Make a server reload its configuration files, and return each step's result."""
-        if not self._supports_reload_rpc(server):
-            return await self.send_action(server, "reload") or ReloadReport(server, [])
         async with self._lock:
             refusal = await self._validate_and_audit(server, "reload", anyway=True)
         if refusal is not None:
@@ -119,7 +116,7 @@ class ProcessControl:
         """
         context = self._context
         REQUESTER.set(AdminRequester(f"changed files of {setting}", context.name))
-        while not context.state.is_formed or context.state.version >= SignalServer.SINCE:
+        while True:
             outcome = await self._change_handlers.commit(SignalServer(context.name, "reload"))
             if not isinstance(outcome, Problem) or outcome.code == DenialCode.OUTCOME_UNKNOWN:
                 return
@@ -146,10 +143,6 @@ class ProcessControl:
 
         Return an error response if the request is rejected.
         """
-        if self._context.state.version < SignalServer.SINCE:
-            steps = describe_upgrade_steps(self._context.state, SignalServer.SINCE)
-            detail = f"the pool does not support this request yet: first {steps}"
-            return Problem(409, DenialCode.INVALID_REQUEST, detail)
         told = await self._request_process_status(server)
         if isinstance(told, Problem):
             return told
@@ -160,7 +153,7 @@ class ProcessControl:
                 "the service manager on that machine"
             )
             return Problem(409, DenialCode.INVALID_REQUEST, detail, field="server")
-        if order == "restart" and self._supports_reload_rpc(server):
+        if order == "restart":
             reason = await self._send_rpc(server, CHECK_RESTART_RPC, None, _FILES_S)
             if isinstance(reason, Problem):
                 return reason
@@ -171,14 +164,6 @@ class ProcessControl:
             return refusal
         outcome = await self._change_handlers.commit(SignalServer(server, order))
         return outcome if isinstance(outcome, Problem) else None
-
-    def _supports_reload_rpc(self, server: str) -> bool:
-        """Return whether a server's licraft release is new enough to have the reload RPCs.
-
-        These RPCs make the server reload its configuration files and report the results, or check
-        whether it could restart with them.
-        """
-        return server == self._context.name or self._context.peers.supports(server, RELOAD_RPC)
 
     async def _check_restart_would_succeed(self) -> str:
         return await self.files.find_restart_problem() if self.files else ""
@@ -245,13 +230,9 @@ class ProcessControl:
         context = self._context
         if server == context.name:
             return rpc.response.decode(await context.peers.handle(server, rpc, rpc.encode(request)))
-        member = context.state.servers.get(server)
-        if member is None:
+        if server not in context.state.servers:
             detail = f"no server {server} in this pool; it has {', '.join(context.state.servers)}"
             return Problem(404, DenialCode.NOT_FOUND, detail, field="server")
-        if member.is_active and not context.peers.supports(server, SERVICE_RPC):
-            detail = f"{server} runs an older release that does not support this request"
-            return Problem(409, DenialCode.INVALID_REQUEST, detail, field="server")
         response = await context.peers.try_call(server, rpc, request, timeout_s)
         if response is None:
             return Problem(

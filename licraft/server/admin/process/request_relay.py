@@ -59,10 +59,10 @@ type RelayHandler = Callable[[RelayedRequest], Awaitable[tuple[RelayedResponse, 
 """Handles a request from a peer. It returns the response, and the body if that is streamed."""
 type ErrorEncoder = Callable[[Problem], RelayedResponse]
 
-RELAY_RPC = Rpc(b"relay:", msgpack_codec(RelayedRequest), msgpack_codec(RelayedResponse), since=4)
-READ_RPC = Rpc(b"relay-read:", RAW, RAW, since=4)
+RELAY_RPC = Rpc(b"relay:", msgpack_codec(RelayedRequest), msgpack_codec(RelayedResponse))
+READ_RPC = Rpc(b"relay-read:", RAW, RAW)
 """Returns the next chunk of a response. An empty chunk is the end."""
-CLOSE_RPC = Rpc(b"relay-close:", RAW, RAW, since=4)
+CLOSE_RPC = Rpc(b"relay-close:", RAW, RAW)
 
 
 @dataclass(slots=True)
@@ -99,13 +99,9 @@ class RequestRelay:
         503. Reading the body raises PeerUnreachable if the target fails later.
         """
         context = self._context
-        member = context.state.servers.get(server)
-        if member is None:
+        if server not in context.state.servers:
             # The caller may have no token, so the other names are not disclosed.
             return _relay_error(f"no server {server[:64]} in this pool: see `licraft status`")
-        if member.is_active and not context.peers.supports(server, RELAY_RPC):
-            detail = f"{server} runs an older release, and can be reached only at its own URL"
-            return Problem(409, DenialCode.INVALID_REQUEST, detail, cause="old_servers")
         if server not in context.raft_status().connected:
             return _relay_error(f"{context.name} has no connection to {server}")
         if self._in_flight >= MAX_RELAYS:

@@ -45,10 +45,6 @@ _PEER_TIMEOUT_S = 0.4
 _FRESH_S = 1.0
 _LISTED_PER_S = 2500
 """A longer queue is refreshed less often, so that listing it takes a constant share of the time."""
-_NAMES_SINCE = 3
-"""The first state version whose Raft log identifies a client by its public ID, not its secret
-ID.
-"""
 _BATCH_SIZE = 500
 _DEADLOCK_CHECK_S = 3.0
 
@@ -65,8 +61,7 @@ class QueuedRequest(msgspec.Struct, array_like=True, gc=False):
     """A checkout request that is waiting for seats, in the form sent between servers.
 
     `who` is the secret ID with which the client identifies itself. `reason` says why the request
-    waits, and `group` names the leveled group that it would join. Earlier releases neither send
-    nor read the fields from `reason` on.
+    waits, and `group` names the leveled group that it would join.
     """
 
     feature: str
@@ -112,9 +107,7 @@ def _encode_queued_requests(requests: list[QueuedRequest]) -> bytes:
     )
 
 
-QUEUE_RPC = Rpc(
-    b"queue?", EMPTY, msgpack_codec(list[QueuedRequest], _encode_queued_requests), since=2
-)
+QUEUE_RPC = Rpc(b"queue?", EMPTY, msgpack_codec(list[QueuedRequest], _encode_queued_requests))
 """Lists the requests that are waiting at a peer."""
 
 
@@ -371,10 +364,8 @@ class PoolQueue:
             return Problem(404, DenialCode.NOT_FOUND, detail, field="id")
         _, user, host, _, _ = waits.client
         who = f"{waits.count} of {waits.feature}, {user}@{host}"
-        # Anyone may read the log, so it gets the public ID. Older servers know only the secret ID.
-        named = self._context.state.version >= _NAMES_SINCE
-        name = hash_client_id(waits.who) if named else waits.who
-        problem = await self._change_handlers.move_to_front_of_queue(name, who)
+        # Anyone may read the log, so it gets the public ID.
+        problem = await self._change_handlers.move_to_front_of_queue(hash_client_id(waits.who), who)
         self._queried_s = float("-inf")  # The order has changed, so invalidate the cache.
         return problem
 
@@ -426,20 +417,13 @@ class PoolQueue:
     async def _fetch_snapshot(self) -> _QueueSnapshot:
         servers = self._context.state.servers.values()
         others = [s.name for s in servers if s.name != self._context.name and s.is_active]
-        answers = await asyncio.gather(*map(self._fetch_peer_requests, others))
+        calls = (self._context.peers.try_call(n, QUEUE_RPC, None, _PEER_TIMEOUT_S) for n in others)
+        answers = await asyncio.gather(*calls)
         silent = [name for name, said in zip(others, answers, strict=True) if said is None]
         rows = await self._list_local_requests() + [one for said in answers if said for one in said]
         self._fresh_s = max(_FRESH_S, len(rows) / _LISTED_PER_S)
         await asyncio.sleep(0)  # Yield to the event loop so that checkouts are not delayed.
         return _QueueSnapshot(rows, silent)
-
-    async def _fetch_peer_requests(self, server: str) -> list[QueuedRequest] | None:
-        """Fetch the requests that are waiting on a peer. Return None if the peer does not report
-        them.
-        """
-        if not self._context.peers.supports(server, QUEUE_RPC):
-            return None
-        return await self._context.peers.try_call(server, QUEUE_RPC, None, _PEER_TIMEOUT_S)
 
 
 def _to_queued_request(waiter: Waiter, server: str, ahead_s: float) -> QueuedRequest:

@@ -16,8 +16,7 @@ from licraft import __version__
 from licraft.core.command_outcomes import DenialCode
 from licraft.core.counting.competition import Competition
 from licraft.core.licenses.license import UNCOUNTED_SEATS, CodeStatus, license_code_statuses
-from licraft.core.licenses.license_terms import COUNTS_TERMS_SINCE, parse_terms
-from licraft.core.log.commands import RecordBackup
+from licraft.core.licenses.license_terms import parse_terms
 from licraft.core.pool.server_priority_list import priority_list
 from licraft.core.pool.state import PoolState, ServerState
 from licraft.core.seat_counts import SeatCounts
@@ -68,7 +67,6 @@ from licraft.server.seats.ledger_messages import (
 from licraft.server.seats.ledger_sync import LedgerSync
 from licraft.server.seats.pool_use import list_use
 from licraft.server.seats.queue_statistics import (
-    has_complete_wait_counts,
     pool_wait_counts,
     wanted_seats,
 )
@@ -186,9 +184,7 @@ class PoolViews:
                 if each.checked_at or each.error
             ]
             or UNSET,
-            last_backup=(format_known_time(state.last_backup_s) or "")
-            if state.version >= RecordBackup.SINCE
-            else UNSET,
+            last_backup=format_known_time(state.last_backup_s) or "",
             backup_interval=UNSET if state.backup_interval_s is None else state.backup_interval_s,
             is_ttl_set=bool(state.ttl_index),
         )
@@ -342,7 +338,7 @@ class PoolViews:
             reserved=counts.reserved,
             overdraft=seats.overdraft,
             overdrawn=counts.count_overdrawn(seats.entitled, seats.overdraft),
-            pool_waiting=sum(by_reason.values()) if has_complete_wait_counts(state) else None,
+            pool_waiting=sum(by_reason.values()),
             waiting_for=cast(WaitingFor, by_reason),
             wanted=wanted_seats(waits),
             versions=self._build_version_views(seats, counts),
@@ -373,7 +369,7 @@ class PoolViews:
         """List a feature's seats by their options, if its license codes differ in those."""
         terms = self._license_manager.terms
         state = self._context.state
-        if state.version < COUNTS_TERMS_SINCE or feature not in terms.different_options:
+        if feature not in terms.different_options:
             return []
         views: dict[str, OptionSeatsView] = {}
         for group in terms.groups(feature).values():
@@ -485,9 +481,7 @@ class PoolViews:
         parts = await select_checkouts(partial(self._query_servers, names), query, competition)
         lines: list[tuple[float, str, ReportedCheckout]] = []
         for name, part in zip(names, parts, strict=True):
-            lines += [
-                (each.granted_at_s, name, each) for each in await _filter_checkouts(part, query)
-            ]
+            lines += [(each.granted_at_s, name, each) for each in part.checkouts]
         if limit:
             lines.sort(key=itemgetter(0))
         listed = lines[:maximum]
@@ -600,23 +594,6 @@ def _current_borrow_source(borrow: PendingBorrow, leader: str | None) -> str | N
 
 def _format_date(day: date | None) -> str | None:
     return day.isoformat() if day else None
-
-
-async def _filter_checkouts(
-    part: CheckoutQueryResult, query: CheckoutQuery
-) -> list[ReportedCheckout]:
-    """Apply a query's filters to its result, because servers of older releases do not."""
-    found: list[ReportedCheckout] = []
-    for start in range(0, len(part.checkouts), _LINES_AT_ONCE):
-        found += [
-            checkout
-            for checkout in part.checkouts[start : start + _LINES_AT_ONCE]
-            if query.matches_client(checkout.client)
-            and (not query.silent_s or checkout.heard_at_s <= (part.as_of_s or 0) - query.silent_s)
-            and checkout.granted_at_s >= query.from_s
-        ]
-        await asyncio.sleep(0)  # Yield so that checkouts are not delayed.
-    return found
 
 
 def _build_checkout_view(

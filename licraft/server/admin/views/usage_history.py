@@ -160,7 +160,7 @@ class UsageHistory:
     def _count_seats_waited_for(self, seats: FeatureSeats) -> int:
         """Return the number of seats that queued requests are waiting for in the whole pool.
 
-        Servers that run an earlier release do not report their queues. The number of seats that
+        Peers report their queues only with their lease renewals. The number of seats that
         servers are trying to borrow from each other is therefore used as a lower bound.
         """
         state = self._replicated.state

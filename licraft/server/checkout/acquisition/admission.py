@@ -13,7 +13,6 @@ from msgspec import structs
 from licraft.core.client_identity import ClientIdentity
 from licraft.core.command_outcomes import DenialCode
 from licraft.core.licenses.license import CodeStatus
-from licraft.core.log.commands import TakePlaces
 from licraft.core.seats.allocation_table import FeatureSeats
 from licraft.policies.policy import QuotaDemand
 from licraft.schema.checkouts import CheckoutRequest
@@ -153,8 +152,7 @@ class AdmissionController:
         if isinstance(place, Problem):
             return place
         # An offline checkout takes its place in the command that takes its seats offline.
-        is_later = code_filter.offline_s and state.version >= TakePlaces.SINCE
-        if place is None or is_later or not is_first_use(state, place):
+        if place is None or code_filter.offline_s or not is_first_use(state, place):
             return plan
         return replace(plan, new_user=place)
 

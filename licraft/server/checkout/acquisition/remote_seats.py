@@ -24,7 +24,6 @@ from licraft.schema.checkouts import (
     HeartbeatResult,
 )
 from licraft.schema.events import LINGERING
-from licraft.server.checkout.ending.checkin import CheckinProcessor
 from licraft.server.checkout.model.acquire_request import (
     AcquireAttempt,
     AcquiredCheckout,
@@ -52,7 +51,7 @@ from licraft.server.seats.checkout_moves import CheckoutMover
 from licraft.server.seats.grants import GrantManager
 from licraft.server.seats.ledger_entries import StoredCheckout
 from licraft.server.seats.reusable_seat_offers import SeatOffer
-from licraft.server.seats.sharer_rosters import ROSTER_MIN_VERSION, mark_of
+from licraft.server.seats.sharer_rosters import mark_of
 from licraft.server.seats.token_fields import client_fields
 from licraft.server.seats.tokens import decode_trusted_token
 
@@ -72,8 +71,6 @@ class _SharedSeatResponse(msgspec.Struct, omit_defaults=True):
 
     shared: StoredCheckout | None = None
     """The shared checkout with the client's own token, or with no token for a dry run."""
-    lingering: StoredCheckout | None = None
-    """A lingering seat that is large enough, which is all that earlier releases send or read."""
     all_lingering: tuple[StoredCheckout, ...] = ()
     pending: bool = False
     """Whether the server is about to have a seat for the group."""
@@ -87,11 +84,10 @@ SHARE_RPC: Rpc[JoinRequest, _SharedSeatResponse] = Rpc(
     b"share:",
     msgpack_codec(JoinRequest),
     msgpack_codec(_SharedSeatResponse),
-    since=4,
     flushes_ledger=True,
 )
 """Joins a shared seat at the server that has it."""
-UNDO_JOIN_RPC = Rpc(b"undo join:", msgpack_codec(list[str]), EMPTY, since=ROSTER_MIN_VERSION)
+UNDO_JOIN_RPC = Rpc(b"undo join:", msgpack_codec(list[str]), EMPTY)
 """Takes back sharers' tokens that no client has received."""
 
 
@@ -106,7 +102,6 @@ class RemoteSeatBroker:
         mover: CheckoutMover,
         responses: ResponseBuilder,
         seat_modes: SeatModes,
-        checkin_processor: CheckinProcessor,
         quota_claimer: QuotaClaimer,
     ) -> None:
         self._quota_claimer = quota_claimer
@@ -116,7 +111,6 @@ class RemoteSeatBroker:
         self._mover = mover
         self._responses = responses
         self._seat_modes = seat_modes
-        self._checkin_processor = checkin_processor
         context.peers.register(SHARE_RPC, lambda _, join: self._handle_join_seat_request(join))
         context.peers.register(
             UNDO_JOIN_RPC, lambda _, tokens: seat_modes.sharing.rosters.undo_joins(tokens)
@@ -254,13 +248,9 @@ class RemoteSeatBroker:
             token = acquired.checkout.token
             if server == self._context.name:
                 self._seat_modes.sharing.rosters.undo_joins([token])
-            elif peers.supports(server, UNDO_JOIN_RPC):
+            else:
                 self._context.tasks.start(
                     peers.try_call(server, UNDO_JOIN_RPC, [token], _RPC_TIMEOUT_S)
-                )
-            else:
-                self._checkin_processor.forward_in_background(
-                    {token: decode_trusted_token(token)}, set()
                 )
 
     def build_join_request(
@@ -323,7 +313,7 @@ class RemoteSeatBroker:
             return _SharedSeatResponse()
         reply = await self._context.peers.try_call(server, SHARE_RPC, request, _RPC_TIMEOUT_S)
         reply = reply or _SharedSeatResponse(busy=True)
-        seats = reply.all_lingering or ((reply.lingering,) if reply.lingering else ())
+        seats = reply.all_lingering
         for seat in seats:
             seat.product = decode_trusted_token(seat.token).product
         self._seat_modes.lingering.record_peer_seats(server, request.group, seats)
@@ -339,9 +329,7 @@ class RemoteSeatBroker:
             with_token(each, each.token)
             for each in self._seat_modes.lingering.list_local(join.group)
         ):
-            own = (each for each in seats if lingers_for(each, feature, join.client))
-            first = next((each for each in own if each.count >= join.count), None)
-            return _SharedSeatResponse(lingering=first, all_lingering=seats)
+            return _SharedSeatResponse(all_lingering=seats)
         queue = self._grants.queues.get(feature)
         is_searching = queue is not None and (queue.is_searching_for_seats or bool(queue.set_aside))
         is_wanted = is_searching and self._grants.wait_queue.has_waiter_in_group(join.group)

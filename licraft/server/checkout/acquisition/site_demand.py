@@ -14,7 +14,7 @@ from licraft.core.counting.site_seats import list_site_seats
 from licraft.core.licenses.editions import Editions
 from licraft.core.licenses.license import LicenseCode
 from licraft.core.licenses.license_terms import MAX_CANDIDATES, parse_terms
-from licraft.core.log.commands import PublishDemand, SetTurns
+from licraft.core.log.commands import PublishDemand
 from licraft.core.site_records import timeouts
 from licraft.core.site_records.sites import (
     MAX_LISTED_REQUESTS,
@@ -225,10 +225,8 @@ class DemandPublisher:
 
     def list_contested(
         self, site: str, features: Iterable[str]
-    ) -> dict[str, list[tuple[str, ...]]] | None:
+    ) -> dict[str, list[tuple[str, ...]]]:
         """Return those `features` that other pools than `site` wait for, and the codes needed."""
-        if self._context.state.version < SetTurns.SINCE:
-            return None
         found = {}
         for feature in filter(self.is_short, features):
             if kinds := {row.classes for row in self._shortages[feature].rows if row.site != site}:
@@ -337,10 +335,9 @@ class DemandPublisher:
 
     def _sum_up_parent(self, now: float) -> tuple[SeatDemand, ...]:
         sites: dict[tuple[str, tuple[str, ...]], str] = {}
-        has_turns = self._context.state.version >= SetTurns.SINCE
         for attempt, feature, _ in self._iter_waiting(now):
-            key = feature, self._name_required_codes(attempt, feature) if has_turns else ()
-            is_named = has_turns and _is_for_site(attempt)
+            key = feature, self._name_required_codes(attempt, feature)
+            is_named = _is_for_site(attempt)
             site = attempt.waiter.client.user.removeprefix("site ") if is_named else ""
             sites[key] = site if sites.get(key, site) == site else ""
         return tuple(SeatDemand(*key, site=site) for key, site in sorted(sites.items()))
@@ -384,8 +381,6 @@ class DemandPublisher:
     def _list_requests(
         self, feature: str, needs: list[_Need], now: float
     ) -> tuple[WaitingRequest, ...]:
-        if self._context.state.version < SetTurns.SINCE:
-            return ()
         return tuple(
             WaitingRequest(
                 need.waiter.entry.ticket_at(self._context.name),

@@ -22,7 +22,7 @@ from licraft.core.licenses.named_users import (
     is_valid_user_key,
     user_key,
 )
-from licraft.core.log.commands import Command, RecordFirstUse, TakePlaces
+from licraft.core.log.commands import Command, TakePlaces
 from licraft.core.pool.state import PoolState
 from licraft.core.product_version import version_coverage_sort_key
 from licraft.schema.problems import NAMED_USERS, Problem
@@ -108,8 +108,6 @@ def build_place_commands(
     state: PoolState, requests: Sequence[PlaceRequest]
 ) -> list[Command] | Problem:
     """Return the commands that take the places for all parts of a request, or a denial."""
-    if state.version < TakePlaces.SINCE:
-        return [RecordFirstUse(each.feature, each.user) for each in requests]
     merged: dict[str, PlaceRequest] = {}
     for each in requests:  # Several parts may be paid with one feature.
         known = merged.get(each.feature, each)

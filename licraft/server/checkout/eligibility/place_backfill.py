@@ -28,8 +28,8 @@ class PlaceBackfill:
         self._has_started = False
 
     def tick(self) -> None:
-        """Start as soon as the pool counts places per class. The ledger must be complete."""
-        if not self._has_started and self._context.state.version >= TakePlaces.SINCE:
+        """Start once. The ledger must be complete."""
+        if not self._has_started:
             self._has_started = True
             if self._context.state.named_users:
                 self._context.tasks.start(self._record_places())

@@ -17,10 +17,8 @@ from licraft.core.seats.ledger import LedgerCheckout
 from licraft.core.seats.pool_held_seats import is_step_checkout
 from licraft.errors import TextError
 from licraft.policies.ldap_membership import LdapMembership
-from licraft.policies.lint import find_unsupported_rules
 from licraft.policies.policy import (
     Policy,
-    PolicyIssue,
     QuotaDemand,
     SoldProducts,
     read_policy,
@@ -43,7 +41,7 @@ from licraft.util.user_host_matching import fold_name
 
 log = logging.getLogger(__name__)
 
-POLICY_RPC: Rpc[bytes, None] = Rpc(b"policy:", RAW, EMPTY, since=3)
+POLICY_RPC: Rpc[bytes, None] = Rpc(b"policy:", RAW, EMPTY)
 """Has another server read the policy that follows, which is about to be installed."""
 CLIENT_ADDRESS: ContextVar[str] = ContextVar("licraft_caller", default="")
 """The source address of the current HTTP request, set by the API layer."""
@@ -210,14 +208,6 @@ class PolicyEvaluator:
         )
         self._period_s = 60 if policy.has_schedules else _DAY_S
         self._invalidate_caches()
-
-    def find_unsupported_rules(self, policy: Policy) -> list[PolicyIssue]:
-        """Return an error for each policy rule that a server of an older release would ignore."""
-        servers = self._replicated.state.servers
-        versions = {
-            name: server.max_state_version for name, server in servers.items() if server.incarnation
-        }
-        return list(find_unsupported_rules(policy, versions))
 
     def check_access(
         self, feature: str, client: ClientInfo | None, at_s: int | None = None

@@ -459,11 +459,11 @@ class Pricing:
             steps = [step for step in steps if step.count <= booked.count]
         same = [step for step in steps if paid and step.price and step.price.key == paid.key]
         others = [step for step in steps if step not in same]
-        return same + others if self._state.version >= admission.SINCE else same
+        return same + others
 
     def _has_booked_units(self, step: SeatRequest, job: str) -> bool:
         booked = self._state.pool_held.get(booked_seats_id(job, step.feature))
-        if booked is None or self._state.version < admission.SINCE:
+        if booked is None:
             return False
         user = step.client.user if step.client else ""
         return 0 < step.count <= booked.count and is_same_user(booked.client.user, user)

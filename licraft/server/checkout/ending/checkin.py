@@ -24,7 +24,6 @@ from licraft.server.consensus.rpc import Rpc, msgpack_codec
 from licraft.server.context import ServerContext
 from licraft.server.seats.checkout_ownership import locate_checkout
 from licraft.server.seats.grants import GrantManager
-from licraft.server.seats.ledger_sync import LedgerSync
 from licraft.server.seats.peer_checkouts import PeerCheckouts
 from licraft.server.seats.token_fields import TokenFields
 from licraft.server.seats.tombstones import EndState
@@ -43,7 +42,6 @@ CHECKIN_RPC = Rpc(
     b"checkin:",
     msgpack_codec(list[str]),
     msgpack_codec(_CheckinResults),
-    since=3,
     flushes_ledger=True,
 )
 """Checks in the checkouts of these tokens at the server that has them."""
@@ -58,14 +56,12 @@ class CheckinProcessor:
         self,
         context: ServerContext,
         grants: GrantManager,
-        ledger_sync: LedgerSync,
         peer_checkouts: PeerCheckouts,
         seat_modes: SeatModes,
         quota_claimer: QuotaClaimer,
     ) -> None:
         self._context = context
         self._grants = grants
-        self._ledger_sync = ledger_sync
         self._peer_checkouts = peer_checkouts
         self._seat_modes = seat_modes
         self._quota_claimer = quota_claimer
@@ -221,12 +217,7 @@ class CheckinProcessor:
         may_commit = commit and peers.supports(server, COMMIT_CHECKIN_RPC)
         rpc = COMMIT_CHECKIN_RPC if may_commit else CHECKIN_RPC
         try:
-            if peers.supports(server, rpc):
-                return await peers.call(server, rpc, tokens, _RPC_TIMEOUT_S)
-            ids = {remote_checkouts[token].id: token for token in tokens}
-            return {
-                ids[id]: ENDED for id in await self._ledger_sync.revoke_on_peer(server, list(ids))
-            }
+            return await peers.call(server, rpc, tokens, _RPC_TIMEOUT_S)
         except PeerUnreachable, msgspec.MsgspecError:
             for token in tokens:
                 self._peer_checkouts.report_undelivered_checkin(remote_checkouts[token].id)

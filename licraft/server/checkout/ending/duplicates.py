@@ -58,10 +58,10 @@ class _Delivery:
 
 
 DUPLICATES_RPC = Rpc(
-    b"duplicates:", msgpack_codec(list[_Report]), msgpack_codec(bool), since=8, flushes_ledger=True
+    b"duplicates:", msgpack_codec(list[_Report]), msgpack_codec(bool), flushes_ledger=True
 )
 """Ends a server's duplicates. The response is False if the reports must be sent again."""
-HELD_RPC = Rpc(b"held?", msgpack_codec(list[str]), msgpack_codec(list[str]), since=8)
+HELD_RPC = Rpc(b"held?", msgpack_codec(list[str]), msgpack_codec(list[str]))
 """Returns those of the tokens whose checkouts a server has."""
 
 
@@ -100,8 +100,8 @@ class DuplicateRemover:
                     by_id[id] = _Report(id, kept_by_id.get(id, token), is_abandoned=True)
         reports = list(by_id.values())
         deadline_s = self._context.now() + self._context.state.longest_ttl_s
-        for server in self._context.state.servers:
-            if not (reports and self._context.peers.supports(server, DUPLICATES_RPC)):
+        for server, member in self._context.state.servers.items():
+            if not (reports and member.starts):
                 continue
             if server not in self._deliveries:
                 self._deliveries[server] = {}
@@ -156,7 +156,7 @@ class DuplicateRemover:
             if report.is_abandoned:
                 self._end(duplicate)
             # If the owner has missed a checkin, this may be a later use of the ID.
-            elif self._context.peers.supports(owner, HELD_RPC) and not self._has_ended(duplicate):
+            elif owner in self._context.state.servers and not self._has_ended(duplicate):
                 by_owner.setdefault(owner, {})[report.kept_token] = kept, duplicate
         return all(await asyncio.gather(*starmap(self._end_if_kept_is_held, by_owner.items())))
 

@@ -34,9 +34,9 @@ class _ReleasedCheckout(msgspec.Struct, array_like=True):
     granted_at_s: float
 
 
-RELEASE_RPC = Rpc(b"release:", msgpack_codec(_ReleasedCheckout), EMPTY, since=4)
+RELEASE_RPC = Rpc(b"release:", msgpack_codec(_ReleasedCheckout), EMPTY)
 """Notifies a peer of a release that this server has accepted."""
-SEVERAL_USERS_RPC = Rpc(b"several users:", TEXT, msgpack_codec(bool), since=5)
+SEVERAL_USERS_RPC = Rpc(b"several users:", TEXT, msgpack_codec(bool))
 """Asks a peer whether it has a checkout with this ID that different users share."""
 
 
@@ -84,7 +84,7 @@ class PendingReleases:
         calls = [
             peers.try_call(name, SEVERAL_USERS_RPC, id, _RPC_TIMEOUT_S)
             for name, server in self._context.state.servers.items()
-            if name != own_name and server.is_active and peers.supports(name, SEVERAL_USERS_RPC)
+            if name != own_name and server.is_active
         ]
         return any(await asyncio.gather(*calls)) or self._sharing.has_several_users(id)
 

@@ -8,7 +8,6 @@ it was restored from the original's backup.
 import hmac
 from base64 import b32encode
 
-from licraft.core.log.commands import StartOfflineCheckout
 from licraft.core.pool.state import PoolState
 from licraft.server.consensus.pool_key import extract_key_seed
 
@@ -22,8 +21,6 @@ def derive_holder_key(state: PoolState, id: str) -> str:
 
 def is_holder_key(state: PoolState, id: str, key: str) -> bool:
     """Return whether this pool, or one that it was restored from, issued `key`."""
-    if state.version < StartOfflineCheckout.SINCE:
-        return False
     keys = [derive_holder_key(state, id)]
     if any(state.restored) and not state.restore_parts:
         keys += [_derive_key(state, id, each) for each in ("", *(a.id for a in state.ancestors))]

@@ -25,7 +25,6 @@ from licraft.schema.problems import Problem
 from licraft.schema.servers import ServerEntry, ServerList
 from licraft.server.checkout.model.denial_helpers import build_feature_denial
 from licraft.server.consensus.server_lease import ServerLease
-from licraft.server.license.code_selection import has_options
 from licraft.server.license.leased_seats import LeasedSeats
 from licraft.server.license.manager import LicenseManager
 from licraft.util.clock import format_timestamp
@@ -249,25 +248,10 @@ class ResponseBuilder:
         cause = None if state.table.features else "no_license"
         return Problem(404, DenialCode.UNKNOWN_FEATURE, detail, field="feature", cause=cause)
 
-    def check_license(
-        self,
-        seats: FeatureSeats,
-        version: str | None,
-        shared: str = "",
-        options: tuple[str, ...] = (),
-    ) -> Problem | None:
-        """Return a denial if the license does not cover the feature at `version`, otherwise None.
-
-        If the request would use the seats of an existing checkout or booking, `shared` is its id.
-        Those seats must have the `options` that the request names.
-        """
+    def check_license(self, seats: FeatureSeats, version: str | None) -> Problem | None:
+        """Return a denial if the license does not cover the feature at `version`."""
         feature = seats.feature
         newest = seats.version
-        if shared and (options or len(seats.versions) > 1):
-            newest, booked = self._license_manager.terms_for_checkout(shared, feature)
-            if not has_options(booked, options):
-                summary = f"the booked seats do not all have {' and '.join(options)}"
-                return build_feature_denial(403, DenialCode.NOT_LICENSED, feature, summary)
         if seats.status is not _VALID:
             return build_feature_denial(
                 403, DenialCode.NOT_LICENSED, feature, explain_license_status(seats)

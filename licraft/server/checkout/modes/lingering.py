@@ -14,7 +14,6 @@ from msgspec import structs
 
 from licraft.core.client_identity import ClientIdentity
 from licraft.core.licenses.editions import LINGER
-from licraft.core.log.commands import RenameClaim
 from licraft.core.prices import Product
 from licraft.core.seats.ledger import LedgerCheckout
 from licraft.policies.rule import PolicyRule
@@ -91,14 +90,9 @@ class LingerManager:
         client = request.client
         if client is None or not (client.user or client.host):
             return ""
-        group = self._group_name(request.feature, request.client_request.feature, client)
+        group = _linger_group_name(request.feature, client)
         is_offered = self._offers.offered_checkout_ids(group) or self._offers.peer_offers(group)
         return group if is_offered or self._would_linger(request) else ""
-
-    def _group_name(self, counted: str, requested: str, client: ClientInfo) -> str:
-        """Name a group after the counted feature. Earlier releases name it after the product."""
-        is_current = self._grants.state.version >= RenameClaim.SINCE
-        return _linger_group_name(counted if is_current else requested, client)
 
     # -- seats on this server -----------------------------------------------------------------
 
@@ -136,11 +130,7 @@ class LingerManager:
         since_s = (
             known.since_s if known else now - max(0.0, self._clock.wall() - checkout.granted_at_s)
         )
-        names = (
-            _linger_group_name(feature, client),
-            self._group_name(feature, fields.requested[0], client),
-        )
-        groups = known.groups if known else tuple(dict.fromkeys(names))
+        groups = known.groups if known else (_linger_group_name(feature, client),)
         self._seats[checkout.id] = _LocalSeat(
             since_s, since_s + time_s, groups, feature, checkout.count
         )

@@ -57,7 +57,6 @@ from licraft.server.seats.ledger_entries import StoredCheckout
 from licraft.server.seats.pending_ends import PendingEnds
 from licraft.server.seats.reusable_seat_offers import UNADVERTISED, OfferDirectory, SeatOffer
 from licraft.server.seats.sharer_rosters import (
-    ROSTER_MIN_VERSION,
     Roster,
     SharerRosters,
     mark_of,
@@ -70,9 +69,7 @@ from licraft.util.user_host_matching import is_same_user
 
 _RPC_TIMEOUT_S = 2.0
 
-SHARERS_ENDED_RPC = Rpc(
-    b"sharers ended:", msgpack_codec(list[str]), EMPTY, since=ROSTER_MIN_VERSION
-)
+SHARERS_ENDED_RPC = Rpc(b"sharers ended:", msgpack_codec(list[str]), EMPTY)
 """Notifies a peer of sharers that have checked in or were revoked, which no event reports."""
 
 
@@ -489,8 +486,8 @@ class SharedSeatManager:
         if ended := self.rosters.newly_ended:
             self.rosters.newly_ended = []
             peers = self._context.peers
-            for name in self._context.state.servers:
-                if name != self._context.name and peers.supports(name, SHARERS_ENDED_RPC):
+            for name, server in self._context.state.servers.items():
+                if name != self._context.name and server.starts:
                     self._context.tasks.start(
                         peers.try_call(name, SHARERS_ENDED_RPC, ended, _RPC_TIMEOUT_S)
                     )

@@ -35,8 +35,6 @@ BUSY_PER_S = 200
 """The limited checkouts per second from which a server keeps cached claims."""
 MAX_CACHED_CLAIMS = 20_000
 RECALL_TIMEOUT_S = 2.0
-_SINCE = 4
-"""Servers of earlier releases would adopt a checkout without giving it a quota claim."""
 _BUSY_FOR_S = 2.0
 MAX_IDLE_S = 4.0
 MAX_IN_USE_S = 1.0
@@ -45,7 +43,7 @@ _RECALLED_FOR_S = 5.0
 _SWEEP_INTERVAL_S = 0.25
 _HIT_RATE_WEIGHT = 0.02
 
-RECALL_RPC: Rpc[list[str], None] = Rpc(b"recall:", msgpack_codec(list[str]), EMPTY, since=_SINCE)
+RECALL_RPC: Rpc[list[str], None] = Rpc(b"recall:", msgpack_codec(list[str]), EMPTY)
 """Has a server return its cached claims on these quota counters."""
 
 _Limits = tuple[tuple[str, int], ...]
@@ -149,7 +147,6 @@ class ClaimCache:
         now = self._now()
         if not (
             self.is_busy()
-            and state.version >= _SINCE
             and len(self.by_id) < MAX_CACHED_CLAIMS
             and self._may_cover(id, demand, count)
             and self._policy_evaluator.can_recount_limits(feature)
@@ -275,7 +272,7 @@ class ClaimCache:
     def group_counters(self, features: Iterable[str]) -> list[str]:
         """Return the counters of the cached claims that keep these features' units in groups.
 
-        Only servers of state version 4 create such cached claims.
+        Only release 0.4 created such cached claims, and a stored state may still have some.
         """
         counts = self._replicated.state.quotas.counts
         return [key for key in map(group_cache_key, features) if cached_counter(key) in counts]

@@ -13,7 +13,7 @@ from msgspec import structs
 
 from licraft.core.client_identity import ClientIdentity
 from licraft.core.command_outcomes import CommandEffect, DenialCode
-from licraft.core.counting.admission import SINCE, find_shortage
+from licraft.core.counting.admission import find_shortage
 from licraft.core.log.commands import LendBooked, ReturnBooked
 from licraft.core.pool.state import PoolState
 from licraft.core.prices import requested_feature
@@ -116,12 +116,7 @@ class JobStepManager:
             )
         if holding is None:
             return _BOOKED_PLAN
-        # Older rules give a step no claim, so it gets only what all the booked seats have.
-        shared = "" if state.version >= SINCE else entry
-        options = tuple(request.options or ())
-        return (
-            self._responses.check_license(seats, request.version, shared, options) or _BOOKED_PLAN
-        )
+        return self._responses.check_license(seats, request.version) or _BOOKED_PLAN
 
     def find_demand(
         self, request: SeatRequest, entry: str, code_filter: CodeFilter | None = None
@@ -138,8 +133,6 @@ class JobStepManager:
             product = replace(
                 product, claim=replace(product.claim, keys=()), limits=(), reserved=()
             )
-        if state.version < SINCE:
-            return QuotaDemand(product=product)
         if terms is not None and entry in state.quotas.claims:
             booked = dict(state.quotas.claims[entry].terms)
             eligible = sorted(terms.eligible, key=lambda key: key not in booked)

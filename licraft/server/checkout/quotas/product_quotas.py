@@ -5,7 +5,7 @@ from dataclasses import replace
 from msgspec import structs
 
 from licraft.core.command_outcomes import DenialCode
-from licraft.core.counting.admission import SINCE, Quota, QuotaKind
+from licraft.core.counting.admission import Quota, QuotaKind
 from licraft.core.counting.supply import derive_product_demand
 from licraft.core.pool.state import PoolState
 from licraft.core.prices import Product, ProductClaim, ProductDemand
@@ -44,7 +44,7 @@ def find_product_demand(
     demand = derive_product_demand(state, claim, price, prices)
     cap = demand.cap
     has_other_signers = any(each.key == price.key and each.price.cap != cap for each in prices)
-    if cap and has_other_signers and state.version >= SINCE:
+    if cap and has_other_signers:
         claim = replace(claim, signer_cap=cap)
     if request.enlarges is not None and request.enlarges.terms in demand.other_terms:
         claim = replace(claim, repriced_seats=request.enlarges.seats)

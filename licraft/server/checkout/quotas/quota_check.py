@@ -15,7 +15,6 @@ from msgspec import structs
 
 from licraft.core.command_outcomes import DenialCode
 from licraft.core.counting.admission import (
-    SINCE,
     Quota,
     QuotaKind,
     count_others,
@@ -285,7 +284,7 @@ class QuotaChecker:
         self, part: _Part, quota: Quota, reason: WaitReason, others: Sequence[str] = ()
     ) -> QuotaCheckResult:
         """Return the result for a request that waits on `quota`, and on `others` meanwhile."""
-        own = _list_names(part.request, part.demand, quota, self._replicated.state.version)
+        own = _list_names(part.request, part.demand, quota)
         names = (*own, *others)
         version = None
         if quota.kind is QuotaKind.TERMS:
@@ -478,7 +477,7 @@ class QuotaChecker:
         found: dict[str, Quota] = {}
         for quota in self._list_quotas(request, plan, demand, old_ids):
             is_units = quota.kind is QuotaKind.BOOKED_UNITS  # Steps wait with their units.
-            for name in _list_names(request, demand, quota, self._replicated.state.version):
+            for name in _list_names(request, demand, quota):
                 known = found.get(name)
                 if known is None or (
                     not known.is_short
@@ -555,11 +554,9 @@ def _count_eligible_seats(terms: TermsDemand) -> int:
     return sum(seats for key, seats in terms.provable or terms.licensed if key in eligible)
 
 
-def _list_names(
-    request: SeatRequest, demand: QuotaDemand, quota: Quota, state_version: int
-) -> tuple[str, ...]:
+def _list_names(request: SeatRequest, demand: QuotaDemand, quota: Quota) -> tuple[str, ...]:
     """Return a quota's name among equal requests, and any under which unequal ones compete."""
-    name = _name_quota(request.feature, demand, quota, state_version)
+    name = _name_quota(request.feature, demand, quota)
     if quota.kind in _VERSIONS:
         return name, version_quota_name(request.feature, quota.limit)
     if quota.kind is QuotaKind.TERMS and demand.terms is not None:
@@ -570,14 +567,14 @@ def _list_names(
     return (name,)
 
 
-def _name_quota(feature: str, demand: QuotaDemand, quota: Quota, state_version: int) -> str:
+def _name_quota(feature: str, demand: QuotaDemand, quota: Quota) -> str:
     """Return the name of a quota in the wait queue. Servers of all releases must agree on it."""
     match quota.kind:
         case QuotaKind.LIMIT | QuotaKind.PRODUCT_LIMIT:
             return limit_quota_name(quota.key, quota.limit)
         case QuotaKind.RESERVED:
             return _RESERVED
-        case QuotaKind.RESERVED_CAP if demand.product and state_version >= SINCE:
+        case QuotaKind.RESERVED_CAP if demand.product:
             return f"{quota.key} {demand.product.claim.terms}"
         case QuotaKind.VERSION | QuotaKind.RESERVED_VERSION:
             own = "".join(f" {key}" for key, _ in demand.newer if key in demand.keys)

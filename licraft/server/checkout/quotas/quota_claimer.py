@@ -24,7 +24,6 @@ from itertools import islice
 from msgspec import structs
 
 from licraft.core.command_outcomes import CommandEffect, CommandOutcome
-from licraft.core.counting import admission
 from licraft.core.counting.admission import (
     Quota,
     count_others,
@@ -33,8 +32,7 @@ from licraft.core.counting.admission import (
 )
 from licraft.core.counting.proposed_claim import ProposedClaim
 from licraft.core.counting.supply import limit_to_terms
-from licraft.core.licenses import editions
-from licraft.core.licenses.license_terms import COUNTS_TERMS_SINCE, count_choosable_seats
+from licraft.core.licenses.license_terms import count_choosable_seats
 from licraft.core.log.commands import ClaimQuota, Command, EndClaims, RenameClaim
 from licraft.core.log.events import CheckoutMoved
 from licraft.core.pool.state import PoolState, ServerStatus
@@ -155,20 +153,19 @@ class QuotaClaimer:
         if (
             version is not None
             and seats is not None
-            and (position := count_too_old_versions(seats.versions, version))
+            and count_too_old_versions(seats.versions, version)
         ):
             demand = replace(demand or QuotaDemand(), version=version)
             # Its seats could also serve a reservation of an older version.
-            oldest = 1 if self._state.version >= admission.SINCE else position
-            demand = self._add_version_reservations(request.feature, demand, oldest)
+            demand = self._add_version_reservations(request.feature, demand)
         selection = self._code_selector.select(request.feature, code_filter)
         if selection.needs_claim and request.count:
             proofs = selection.provable.seats if selection.provable else None
             user = request.client.user if request.client else ""
             terms = restrict_terms(self._state, request.feature, user, selection, request.count)
             demand = replace(demand or QuotaDemand(), proofs=proofs, terms=terms)
-            if terms and seats and demand.reserved and self._state.version >= editions.SINCE:
-                demand = self._add_version_reservations(request.feature, demand, 1)
+            if terms and seats and demand.reserved:
+                demand = self._add_version_reservations(request.feature, demand)
         if request.product is not None:
             product = find_product_demand(
                 request, self._state, self._license_manager.terms, self._policy_evaluator
@@ -183,12 +180,9 @@ class QuotaClaimer:
             return None
         return demand
 
-    def _add_version_reservations(
-        self, feature: str, demand: QuotaDemand, oldest: int
-    ) -> QuotaDemand:
-        found = self._policy_evaluator.find_version_reservations(feature, oldest)
-        positions = tuple(found.values()) if self._state.version >= admission.SINCE else ()
-        return replace(demand, newer=tuple(found), newer_positions=positions)
+    def _add_version_reservations(self, feature: str, demand: QuotaDemand) -> QuotaDemand:
+        found = self._policy_evaluator.find_version_reservations(feature, 1)
+        return replace(demand, newer=tuple(found), newer_positions=tuple(found.values()))
 
     def build_claim(
         self, request: SeatRequest, demand: QuotaDemand, old_ids: Sequence[str] = ()
@@ -200,7 +194,7 @@ class QuotaClaimer:
             request.count,
             request.id,
             instead_of=old_ids[0] if old_ids else "",
-            also_instead_of=tuple(old_ids[1:]) if state.version >= admission.SINCE else (),
+            also_instead_of=tuple(old_ids[1:]),
             policy=state.quotas.policy,
             keys=demand.keys,
             limits=demand.limits,
@@ -269,7 +263,7 @@ class QuotaClaimer:
 
         The claim decides which options the response shows, and the peer can apply it earlier.
         """
-        has_claim = self._state.version >= COUNTS_TERMS_SINCE and not is_step_checkout(seat.id)
+        has_claim = not is_step_checkout(seat.id)
         if has_claim and seat.feature in self._license_manager.terms.different_options:
             await self._context.wait_until(
                 lambda: seat.id in self._state.quotas.claims, _PEER_CLAIM_TIMEOUT_S
@@ -395,7 +389,7 @@ class QuotaClaimer:
         name = self._context.name
         if claim is None:
             return None
-        if self._state.version < RenameClaim.SINCE or claim.servers != (name,):
+        if claim.servers != (name,):
             return self._claim_for_checkouts([lingering])
         return self._submit(RenameClaim(name, id, lingering.id))
 

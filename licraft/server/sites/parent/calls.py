@@ -35,7 +35,6 @@ _DELIVERY_PAUSE_S = 0.1
 _MAX_RESULT_BYTES = 480 * 1024
 """A result fits into a site's message even if JSON escapes every character."""
 _MAX_TOTAL_BYTES = 8 * 1024 * 1024
-_SINCE = 5
 
 
 class _AddressedCall(msgspec.Struct):
@@ -52,9 +51,9 @@ class CallResult(msgspec.Struct):
     body: bytes
 
 
-CALL_RPC = Rpc(b"site call:", msgpack_codec(_AddressedCall), msgpack_codec(list[str]), _SINCE)
+CALL_RPC = Rpc(b"site call:", msgpack_codec(_AddressedCall), msgpack_codec(list[str]))
 """Gives a peer a call to deliver. The response names the sites that are too old for calls."""
-RESULT_RPC = Rpc(b"site result:", msgpack_codec(CallResult), EMPTY, _SINCE)
+RESULT_RPC = Rpc(b"site result:", msgpack_codec(CallResult), EMPTY)
 
 Outcomes = dict[str, CallResult | UnreachedSite]
 
@@ -120,8 +119,6 @@ class SiteCalls:
         for name in names:
             if name not in state.sites or not has_contact(state, state.sites[name], now_s):
                 pending.settle(UnreachedSite(name, NO_CONTACT))
-            elif state.version < _SINCE:
-                pending.settle(UnreachedSite(name, OLD_RELEASE))
         if pending.missing:
             self._send(pending, operation)
             silent = {

@@ -9,7 +9,6 @@ from datetime import date, timedelta
 
 import msgspec
 
-from licraft.core.counting import admission
 from licraft.core.counting.leased_license import list_statuses
 from licraft.core.counting.price_schedules import find_expiring_prices, price_schedules
 from licraft.core.licenses.editions import edition_of
@@ -137,9 +136,7 @@ def build_catalog(state: PoolState, keys: Sequence[VendorPublicKey]) -> ParentCa
     features: dict[str, OfferedFeature] = {}
     for code in valid:
         if code.price is None and code.feature not in named:
-            _add_code(
-                features.setdefault(code.feature, OfferedFeature()).classes, code, keys, state
-            )
+            _add_code(features.setdefault(code.feature, OfferedFeature()).classes, code, keys)
     prices = [c for c in valid if c.price and c.price.cap is None and c.price.paid_with in features]
     for code in valid:
         units = features.get(code.price.paid_with if code.price else code.feature)
@@ -199,10 +196,7 @@ def _find_signer(code: LicenseCode, keys: Sequence[VendorPublicKey]) -> str:
 
 
 def _add_code(
-    classes: dict[str, OfferedClass],
-    code: LicenseCode,
-    keys: Sequence[VendorPublicKey],
-    state: PoolState,
+    classes: dict[str, OfferedClass], code: LicenseCode, keys: Sequence[VendorPublicKey]
 ) -> None:
     terms = terms_of_code(code).key
     signer = _find_signer(code, keys)
@@ -210,8 +204,7 @@ def _add_code(
     known = classes.get(id)
     seats = add_code_seats(known.seats if known else 0, code)
     newest = known.code if known and known.code.is_uncounted else code
-    counted = signer if state.version >= admission.SINCE else ""
-    seat_class = SeatClass(id, code.feature, terms, bool(signer), counted)
+    seat_class = SeatClass(id, code.feature, terms, bool(signer), signer)
     classes[id] = OfferedClass(seat_class, newest, signer, seats)
 
 
@@ -285,7 +278,7 @@ def _add_other_days(
         classes: dict[str, OfferedClass] = {}
         for code in valid:
             if code.price is None:
-                _add_code(classes, code, keys, state)
+                _add_code(classes, code, keys)
         return list_sold_seats(classes)
 
     by_signer: dict[str, list[LicenseCode]] = {}

@@ -37,7 +37,7 @@ class SiteIdentityGuard:
             return Problem(409, DenialCode.SUPERSEDED, f"another pool is already the site {name}")
         if instance == site.instance:
             return None
-        if state.version < AdmitSitePool.SINCE or not isinstance(request, LeaseRequest):
+        if not isinstance(request, LeaseRequest):
             return _refuse_past_pool(name, site, instance)
         credential = site.credential
         if (command := self._choose_command(name, site, request)) is not None:

@@ -34,8 +34,6 @@ def add_promises(
     site_version: int,
 ) -> RenewSite:
     """Complete the `leases` of an answer, and return the command that must be committed for it."""
-    if state.version < admission.SINCE:
-        return command
     held = list_held_seats(state, state.sites[command.site], command.instance)
     planner = SuccessionPlanner(state, command.site, command.instance)
     checks = []

@@ -13,7 +13,6 @@ from itertools import count
 import msgspec
 
 from licraft.core.command_outcomes import CommandEffect
-from licraft.core.counting import admission
 from licraft.core.licenses.license import OVERDRAFT, LicenseCode
 from licraft.core.log.commands import AcceptLease, AdoptPolicy, BeginExchange, Command, ShrinkLease
 from licraft.core.pool.ldap_groups import LdapGroup
@@ -317,10 +316,9 @@ class ParentLink:
     def _build_request(self, serial: int, reports: dict[str, FeatureReport]) -> LeaseRequest:
         state = self._context.state
         uplink = self._leased_seats.uplink
-        is_from_before_upgrade = state.version >= admission.SINCE and not uplink.catalog.is_complete
         return LeaseRequest(
             serial,
-            "" if is_from_before_upgrade else uplink.catalog.digest,
+            uplink.catalog.digest if uplink.catalog.is_complete else "",  # Stored by 0.4
             reports,
             delegation=uplink.delegation,
             state_version=state.version,
@@ -373,7 +371,7 @@ class ParentLink:
         if (file, shared.groups) != (state.policy, members):
             await self._adopt_policy(serial, file, policy, shared.groups)
         keys = self._leased_seats.uplink.connection.parent_key, state.pool_key
-        return await asyncio.to_thread(_convert_catalog, update, shared, *keys, state.version)
+        return await asyncio.to_thread(_convert_catalog, update, shared, *keys)
 
     async def _adopt_policy(
         self, serial: int, file: PolicyFile, policy: Policy, members: dict[str, str]
@@ -421,13 +419,12 @@ class ParentLink:
 
 
 def _convert_catalog(
-    update: CatalogUpdate, shared: SharedCatalog, parent_key: str, own_key: str, state_version: int
+    update: CatalogUpdate, shared: SharedCatalog, parent_key: str, own_key: str
 ) -> NewCatalog:
     """Turn the parent's license codes into the site's, which have no seats yet."""
     keys = list(map(public_key_from_hex, shared.vendor_keys))
     refused = dict(shared.refused)
-    is_complete = state_version >= admission.SINCE
-    dated = _read_codes(shared.all_codes, keys) if is_complete else []
+    dated = _read_codes(shared.all_codes, keys)
     if len(dated) < len(shared.all_codes):
         dated = []  # An unreadable code may supersede others.
     names = {code.feature for _, code in dated}
@@ -445,10 +442,7 @@ def _convert_catalog(
     catalog = Catalog(
         update.digest, tuple(entries), tuple(shared.vendor_keys), update.limits, refused, renewed
     )
-    if is_complete:
-        catalog = replace(
-            catalog, is_complete=True, ends=shared.ends, refused_from=shared.refused_from
-        )
+    catalog = replace(catalog, is_complete=True, ends=shared.ends, refused_from=shared.refused_from)
     return NewCatalog(catalog, tuple(codes))
 
 

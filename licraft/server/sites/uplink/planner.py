@@ -6,7 +6,6 @@ from collections.abc import Container, Mapping
 from dataclasses import dataclass, field
 
 from licraft.core.counting.lease_admission import awaits_license_recount
-from licraft.core.licenses.running_terms import COMBINATIONS_SINCE
 from licraft.core.pool.state import PoolState
 from licraft.core.seat_distribution import MAX_SEATS
 from licraft.core.seats.allocation_table import FeatureSeats
@@ -95,13 +94,12 @@ class LeasePlanner:
                 holdings = self._read_holdings(seats, feature, held, demand.by_server)
                 planned = plan_feature(holdings, demand, self._trends.get(name, _NO_TREND), now)
                 self._trends[name] = planned.trend
-                if state.version >= COMBINATIONS_SINCE:
-                    # The parent would otherwise undo a trade before its request has the seat.
-                    mix = holdings.class_mix
-                    own_seats = planned.trend.own_seats
-                    held.running = list_running_terms(
-                        without_idle_seats(mix, own_seats) if own_seats else mix
-                    )
+                # The parent would otherwise undo a trade before its request has the seat.
+                mix = holdings.class_mix
+                own_seats = planned.trend.own_seats
+                held.running = list_running_terms(
+                    without_idle_seats(mix, own_seats) if own_seats else mix
+                )
                 plan.add_feature(name, held, planned)
         age_s = self._leased_seats.clock.age_s()
         for name, report in plan.reports.items():
@@ -177,7 +175,7 @@ class LeasePlanner:
         lease = self._leased_seats.uplink.leases.get(seats.feature, _NO_LEASE)
         class_mix = ClassMix(self._context.state, seats, feature, lease.seats)
         holds = count_held_seats(class_mix, lease.kept)
-        if self.parent_counts_holders and self._context.state.version >= COMBINATIONS_SINCE:
+        if self.parent_counts_holders:
             holds = drop_second_seats(class_mix, holds, lease.kept)
         left_s = self._count_seconds_left(seats.feature, promised_s)
         uncovered = 0

@@ -53,7 +53,7 @@ class TurnTracker:
 
     def record_contested(self, contested: Contested | None) -> None:
         """Record the contested features in any answer of the parent."""
-        self.contested = contested if self._context.state.version >= SetTurns.SINCE else None
+        self.contested = contested
         self._heard_s = self._context.now()
         self._silent_since_s = math.inf
 

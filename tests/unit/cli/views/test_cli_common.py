@@ -6,6 +6,7 @@ from operator import itemgetter
 import click
 from click.testing import CliRunner
 
+from licraft.alerts.alerts import make_alert
 from licraft.alerts.pool_alerts import collect_health_items
 from licraft.cli.common.parameters.options import DEFAULT_URL, PoolOptions, with_pool_options
 from licraft.cli.common.terminal.output import print_json, print_table
@@ -114,7 +115,9 @@ def test_a_healthy_pool_has_no_alerts():
 def test_an_alert_about_a_peer_is_not_shown_twice():
     down = ServerView("beta", "follower", "down", "http://b", 1, None, 0, 10)
     told = "server beta is down: its seats are kept for it"
-    assert trouble(pool_view(servers=[down], trouble=[told])) == [told]
+    assert trouble(
+        pool_view(servers=[down], concerns=[make_alert("server_down", told, "beta")])
+    ) == [told]
 
 
 def test_alerts_combine_server_reports_and_derived_problems():
