@@ -140,12 +140,13 @@ class CheckoutHandler:
             return self._deny(seat_request or request_own_seats(request), denial)
         id, repeatable_id, client = self._choose_id(request, instead_of)
         options = DEFAULT_OPTIONS
-        term = None
+        term: CheckoutTerm | None = None
         if instead_of or seat_request is not None:
             options = self._build_options(request, instead_of, code_filter)
-            term = self._inherit_time_limit(request, instead_of) if instead_of else None
-            if isinstance(term, Problem):
-                return self._deny(request_own_seats(request), term)
+            inherited = self._inherit_time_limit(request, instead_of) if instead_of else None
+            if isinstance(inherited, Problem):
+                return self._deny(request_own_seats(request), inherited)
+            term = inherited
         if seat_request is None and (
             request.feature in self._license_manager.terms.prices
             or request.alternatives
