@@ -211,7 +211,6 @@ _ROUTE_SECTIONS = {
     "backups": "Backups",
     "events": "Events, history and audit log",
     "usage": "Usage reports",
-    "statement_files": "Usage reports",
     "notifications": "Notifications",
     "administrators": "Personal tokens",
     "health": "Health and diagnostics",

@@ -18,7 +18,7 @@ import ipaddress
 import logging
 import random
 import ssl
-from collections.abc import Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from pathlib import Path
 from weakref import WeakSet
 
@@ -28,7 +28,6 @@ from licraft.replication.engine import MAX_RPC_BYTES, MemberList, RpcHandler
 from licraft.replication.member_id import MemberId, server_name_of
 from licraft.replication.peer_connection import PeerConnection
 from licraft.replication.peer_credentials import LoadedPeerCredentials, PeerCredentials
-from licraft.replication.peer_diagnosis import diagnose_unreachable_peer
 from licraft.replication.peer_listener import PeerListener
 from licraft.replication.peer_messages import PING, RAFT, Message, encode_message
 from licraft.replication.pysyncobj_adapter import RaftNode, Transport
@@ -570,7 +569,7 @@ class PeerTransport(Transport):  # type: ignore[misc]  # PySyncObj has no types
             before = missing
             missing = frozenset(self._address_book.peer_names) - self.connected
             self.silent = {
-                name: await diagnose_unreachable_peer(self._dial(name, asyncio.Protocol))
+                name: await _diagnose_unreachable_peer(self._dial(name, asyncio.Protocol))
                 for name in sorted(before & missing)
             }
 
@@ -598,6 +597,27 @@ class PeerTransport(Transport):  # type: ignore[misc]  # PySyncObj has no types
             for connection in list(self._unidentified):
                 if now - connection.made_at > CONNECT_S:
                     connection.close(f"it sent no hello within {CONNECT_S:g} s")
+
+
+async def _diagnose_unreachable_peer(
+    connecting: Awaitable[tuple[asyncio.Transport, object]],
+) -> str:
+    """Return a sentence for administrators that explains why a peer is not connected.
+
+    `connecting` is a test connection to the peer's port. No data is sent over it.
+    """
+    try:
+        transport, _ = await connecting
+    except ConnectionRefusedError:
+        return "its host is reachable, but nothing is listening on the peer port"
+    except ssl.SSLCertVerificationError as error:
+        return f"its peer certificate was rejected ({error.verify_message})"
+    except ssl.SSLError:
+        return "it rejects the TLS handshake with this server"
+    except OSError as error:
+        return f"it does not answer ({error.strerror or str(error) or 'no connection in time'})"
+    transport.abort()
+    return "it accepts connections but is not participating in the pool (see its log)"
 
 
 def _is_loopback(host: str) -> bool:

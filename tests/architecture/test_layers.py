@@ -76,8 +76,8 @@ SERVER_LAYERS = (
 """The layers of `server/`, lowest first. Its other modules assemble them, and may import all."""
 
 INNER_LAYERS = {
-    "api": "http metrics roles access route_declaration concurrency_limit event_stream pool_status"
-    " routes guests endpoint credentials connection_file openapi",
+    "api": "http metrics roles access route_declaration concurrency_limit routes guests"
+    " endpoint credentials connection_file openapi",
     "cli.common": "terminal connection parameters views",
     "client": "clock tasks typing_compat callbacks argument_validation network proofs checkouts"
     " admin local",

@@ -6,7 +6,7 @@ import re
 from consistency.responses import require
 from consistency.terminal import Connection
 from licraft.api.metrics.server_metrics import render_metrics
-from licraft.api.pool_status import get_pool_status
+from licraft.api.routes.pool import get_pool_status
 from licraft.cli.check import check
 from licraft.cli.status import status
 

@@ -8,12 +8,15 @@ encrypted or decrypted, so buffering and flow control remain with the TCP transp
 
 import asyncio
 import logging
+import re
 import ssl
 from collections import deque
 from contextlib import suppress
 from typing import Any, Final, cast
 
-from licraft.api.http.plain_requests import build_plain_response, is_plain_request
+import msgspec
+
+from licraft.schema.problems import PROBLEM_TYPE, Problem
 
 log = logging.getLogger(__name__)
 
@@ -25,6 +28,11 @@ A `MemoryBIO` never shrinks, so larger messages pass through it in pieces of thi
 _MAX_HANDSHAKE_BYTES: Final = 16 * 1024
 """The most that a client may send in its handshake. With post-quantum keys, it needs about 4 KB."""
 _MAX_STEPS_PER_ITERATION: Final = 16
+_REQUEST_LINE = re.compile(rb"([A-Z]+) (/[!-~]*)?")
+_HOST = re.compile(rb"(?im)^host:[ \t]*([\w.-]+|\[[0-9a-f:.]+\])(:[0-9]{1,5})?[ \t]*\r?$")
+_ACCEPTS_HTML = re.compile(rb"(?im)^accept:.*text/html")
+_MISDIRECTED = 421
+"""Clients of all releases try their next server after this status."""
 
 
 class Handshakes:
@@ -134,7 +142,7 @@ class TlsTransport:
         if self._is_open:
             self._decrypt(data)
             return
-        if self._plain_head is not None or (not self._handshake_bytes and is_plain_request(data)):
+        if self._plain_head is not None or (not self._handshake_bytes and _is_plain_request(data)):
             self._reject_plain_request(data)
             return
         room = max(0, _MAX_HANDSHAKE_BYTES - self._handshake_bytes)
@@ -193,7 +201,7 @@ class TlsTransport:
         self._plain_head = head = ((self._plain_head or b"") + data)[:_MAX_HANDSHAKE_BYTES]
         if b"\r\n\r\n" in head or len(head) == _MAX_HANDSHAKE_BYTES:
             self._handshake_bytes = len(head)
-            self._tcp.write(build_plain_response(head.partition(b"\r\n\r\n")[0]))
+            self._tcp.write(_build_plain_response(head.partition(b"\r\n\r\n")[0]))
             self._tcp.write_eof()
 
     def _finish_handshake_now(self, rest: bytes) -> None:
@@ -295,3 +303,29 @@ class TlsTransport:
     def get_extra_info(self, name: str) -> Any:
         """Return the TCP transport's `socket`, `sockname` or `peername`."""
         return self._tcp.get_extra_info(name)
+
+
+def _is_plain_request(start: bytes) -> bool:
+    """Return whether a connection's first bytes are an HTTP method instead of a TLS record."""
+    return start[:1].isupper()
+
+
+def _build_plain_response(head: bytes) -> bytes:
+    """Redirect a browser, and explain the mistake to any other caller.
+
+    Programs are not redirected, because they would keep sending their token unencrypted first.
+    """
+    request = _REQUEST_LINE.match(head)
+    host = _HOST.search(head)
+    # Without a port in the header, the request went to port 80.
+    origin = f"https://{(host[1] + (host[2] or b':80')).decode()}" if host else "https://"
+    detail = f"this server expects HTTPS: use {origin}, or your administrator's connection file"
+    code = "invalid_request"
+    body = msgspec.json.encode(Problem(_MISDIRECTED, code, detail, type=PROBLEM_TYPE + code))
+    lines = [f"HTTP/1.1 {_MISDIRECTED} Misdirected Request"]
+    if request and request[1] == b"GET" and host and _ACCEPTS_HTML.search(head):
+        target = (request[2] or b"/").decode()
+        lines = ["HTTP/1.1 307 Temporary Redirect", f"location: {origin}{target}"]
+    lines += ["content-type: application/problem+json", f"content-length: {len(body)}"]
+    has_body = not (request and request[1] == b"HEAD")
+    return "\r\n".join([*lines, "connection: close", "", ""]).encode() + (body if has_body else b"")

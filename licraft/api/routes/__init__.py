@@ -22,7 +22,6 @@ from licraft.api.routes import (
     seat_release,
     servers,
     sites,
-    statement_files,
     usage,
 )
 
@@ -43,7 +42,6 @@ ROUTES = (
     *backups.ROUTES,
     *events.ROUTES,
     *usage.ROUTES,
-    *statement_files.ROUTES,
     *notifications.ROUTES,
     *administrators.ROUTES,
     *health.ROUTES,
@@ -62,7 +60,6 @@ EXAMPLES = {
     **sites.EXAMPLES,
     **backups.EXAMPLES,
     **usage.EXAMPLES,
-    **statement_files.EXAMPLES,
     **notifications.EXAMPLES,
     **administrators.EXAMPLES,
 }

@@ -1,20 +1,50 @@
 """Routes for the event stream, recent denials, failovers, transfers and the audit log."""
 
+from collections.abc import AsyncIterator, Mapping
 from typing import Annotated, Any
 
 from msgspec import Meta
+from msgspec.structs import replace
 
 from licraft.api.access import AccessLevel
-from licraft.api.event_stream import watch_events
+from licraft.api.roles import CURRENT_CALLER
 from licraft.api.route_declaration import Parameter, Route
 from licraft.api.routes.common import Number, SmallLimit
 from licraft.core.command_outcomes import DenialCode
+from licraft.schema.administrators import ADMINISTERS, READS, Me
 from licraft.schema.audit import AuditView
-from licraft.schema.events import EventList, PoolEvent
+from licraft.schema.events import EventKind, EventList, PoolEvent
 from licraft.schema.failovers import FailoverList, TransferList
 from licraft.schema.fields import Name, ShortText
+from licraft.schema.problems import Problem
+from licraft.server.admin.views.event_subscriptions import SubscriberCategory
+from licraft.server.license_server import LicenseServer
+
+_REDACTED_TEXTS = {
+    EventKind.ADMINISTRATION: "an administrator made a change",
+    EventKind.DISTRIBUTION: "an administrator changed the distribution of seats",
+}
+"""Replacement texts. The events are still sent, because clients refresh their views on them."""
+
 
 _StreamPosition = Annotated[str, Meta(max_length=1024)]
+
+
+def _watch_events(
+    server: LicenseServer, _: None, parameters: Mapping[str, str]
+) -> AsyncIterator[bytes] | Problem:
+    """Subscribe the caller to the event stream, without audit details for a client token."""
+    caller = CURRENT_CALLER.get()
+    if isinstance(caller, Me) and caller.role in (ADMINISTERS, READS):
+        return server.admin.subscriptions.subscribe(parameters)
+    return server.admin.subscriptions.subscribe(
+        parameters, _redact_audit_details, SubscriberCategory.CLIENTS
+    )
+
+
+def _redact_audit_details(event: PoolEvent) -> PoolEvent:
+    text = _REDACTED_TEXTS.get(event.kind)
+    return event if text is None else replace(event, text=text, change=None)
 
 
 ROUTES: tuple[Route, ...] = (
@@ -24,7 +54,7 @@ ROUTES: tuple[Route, ...] = (
         path="/v1/events",
         access=AccessLevel.ANY,
         summary="Stream the whole pool's events as server-sent events, each a `PoolEvent`",
-        handler=watch_events,
+        handler=_watch_events,
         responses={200: PoolEvent},
         problems={429: (DenialCode.OVERLOADED,)},
         parameters=(

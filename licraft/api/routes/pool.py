@@ -1,14 +1,34 @@
 """Routes for the pool as a whole: its status, settings, clock and leader."""
 
+from collections.abc import Mapping
 from typing import Any
 
+from msgspec.structs import replace
+
+from licraft.alerts.alerts import redact_admin_alerts
+from licraft.alerts.verdict import judge_pool
 from licraft.api.access import AccessLevel
-from licraft.api.pool_status import get_pool_status
+from licraft.api.roles import CURRENT_CALLER
 from licraft.api.route_declaration import Route, RouteWithBody
 from licraft.api.routes.common import INDEX, NOT_COMMITTED, wrap_with_log_index_wait
 from licraft.core.command_outcomes import DenialCode
+from licraft.schema.administrators import ADMINISTERS, READS, Me
 from licraft.schema.pool import PoolSettings, PoolView
 from licraft.schema.servers import ClockAnswer, LeaderAnswer, LeaderRequest
+from licraft.server.license_server import LicenseServer
+
+
+def get_pool_status(server: LicenseServer, _: Mapping[str, str]) -> PoolView:
+    """Return the pool's status, as the caller is allowed to see it.
+
+    Alerts about weak secrets are shown only to administrators, including read-only ones.
+    """
+    caller = CURRENT_CALLER.get()
+    view = server.admin.views.pool_status()
+    is_trusted = isinstance(caller, Me) and caller.role in (ADMINISTERS, READS)
+    view = view if is_trusted else redact_admin_alerts(view)
+    return replace(view, health=judge_pool(view))
+
 
 ROUTES: tuple[Route, ...] = (
     Route(

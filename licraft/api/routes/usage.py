@@ -6,12 +6,15 @@ from typing import Annotated, Any, Literal
 from msgspec import Meta
 
 from licraft.api.access import AccessLevel
-from licraft.api.route_declaration import Parameter, Route
+from licraft.api.route_declaration import Parameter, Route, RouteWithBody
 from licraft.core.command_outcomes import DenialCode
+from licraft.errors import LicenseError
+from licraft.licensing.statements import read_statements
 from licraft.schema.events import PoolEvent
 from licraft.schema.history import History
 from licraft.schema.problems import Problem
 from licraft.schema.sites import SiteName
+from licraft.schema.statement_files import StatementDigest, StatementFile
 from licraft.schema.usage_report import Counting, SiteUsageLog, UsageLogFile, UseSheet
 from licraft.schema.usage_statement import MONTH_PATTERN, SignedStatement
 from licraft.server.license_server import LicenseServer
@@ -40,6 +43,17 @@ def _read_usage_log(
     if "file" in parameters:
         return log.read_file(parameters["file"], *bounds, site)
     return log.read(*bounds, site)
+
+
+def _verify_statement(text: str, pool_key: str) -> StatementDigest | Problem:
+    try:
+        found = max(read_statements(text), key=lambda each: each.statement.month)
+    except LicenseError as error:
+        return Problem(409, DenialCode.INVALID_REQUEST, str(error))
+    if found.statement.pool_key != pool_key:
+        detail = "the statement is from a pool with another key: choose one of this pool"
+        return Problem(409, DenialCode.INVALID_REQUEST, detail)
+    return StatementDigest(found.statement.month, found.hash, found.statement.is_provisional)
 
 
 ROUTES: tuple[Route, ...] = (
@@ -157,6 +171,18 @@ ROUTES: tuple[Route, ...] = (
             Parameter("features", "query", _Features, "Only these features, one per line", "cad"),
         ),
     ),
+    RouteWithBody(
+        name="verify_statement",
+        method="POST",
+        path="/v1/usage/statement/verify",
+        access=AccessLevel.ADMIN,
+        summary="Verify a usage statement file of this pool, and get its hash",
+        details="Returns 409 if this pool did not sign the statement.",
+        handler=lambda server, body, _: _verify_statement(body.text, server.state.pool_key),
+        request=StatementFile,
+        responses={200: StatementDigest},
+        problems={409: (DenialCode.INVALID_REQUEST,)},
+    ),
 )
 
 EXAMPLES: dict[str, Any] = {
@@ -232,4 +258,6 @@ EXAMPLES: dict[str, Any] = {
             "csv": "feature,user,host,...",
         },
     },
+    "StatementFile": {"text": '{"statement": {...}, "signature": "..."}'},
+    "StatementDigest": {"month": "2026-10", "hash": "5f" * 32, "is_provisional": False},
 }

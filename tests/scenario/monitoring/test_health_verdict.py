@@ -9,8 +9,8 @@ from licraft.alerts.alerts import make_alert
 from licraft.alerts.codes import CODES
 from licraft.alerts.verdict import SUMMARIES, judge_health
 from licraft.api.guests import guest_route_variants
-from licraft.api.pool_status import get_pool_status
 from licraft.api.routes import ROUTES
+from licraft.api.routes.pool import get_pool_status
 from licraft.cli.common.views.pool_summary import format_pool_summary
 from licraft.schema.policies import PolicyRequest
 from licraft.server.health import named_user_alerts

@@ -5,7 +5,7 @@ from datetime import date
 import pytest
 from support.virtual.sites import Company, ask, back_up, restore
 
-from licraft.api.pool_status import get_pool_status
+from licraft.api.routes.pool import get_pool_status
 from licraft.cli.common.views.pool_summary import format_pool_summary
 from licraft.licensing.codes import make_code, read_code
 from licraft.licensing.license_file import write_license_file
