@@ -1,6 +1,7 @@
 """Drains and removes the servers whose pods a smaller StatefulSet would delete.
 
-This runs before every upgrade, so it also holds back a rollout while a server is rejoining.
+This runs before every upgrade, so it also holds back a rollout while a server is rejoining, and
+refuses one that the pool's release does not allow.
 """
 
 import time
@@ -8,6 +9,8 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Literal
 
+from licraft.cli.common.rolling_upgrade import explain_no_rolling_upgrade
+from licraft.cli.common.terminal.errors import CommandError
 from licraft.cli.common.terminal.output import print_message
 from licraft.cli.kubernetes.pods import (
     POLL_S,
@@ -29,7 +32,7 @@ _ACTIVE_STATES = ("up", "draining")
 class ScaleStep:
     """The next step of a scale-down, its description, and the server that it applies to."""
 
-    action: Literal["done", "wait", "drain", "remove"]
+    action: Literal["done", "wait", "drain", "remove", "refuse"]
     message: str
     server: str = ""
 
@@ -61,6 +64,8 @@ def plan_scale_down(
             return done
         seen = describe_pods(pods, expected)
         return ScaleStep("wait", f"removing servers needs a pool with a leader, but found {seen}")
+    if reason := explain_no_rolling_upgrade(view):
+        return ScaleStep("refuse", reason)
     surplus = [server for server in reversed(view.servers) if is_surplus(server)]
     if members := [server for server in surplus if server.state != "removing"]:
         return _plan_removal(members, [server for server in view.servers if not is_surplus(server)])
@@ -140,6 +145,8 @@ class ScaleDown:
         last_message = ""
         try:
             while (step := self._plan()).action != "done":
+                if step.action == "refuse":
+                    raise CommandError(step.message)
                 if step.message != last_message:
                     print_message(last_message := step.message)
                 if time.monotonic() > deadline_s:

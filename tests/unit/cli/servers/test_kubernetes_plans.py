@@ -9,6 +9,8 @@ from unittest.mock import MagicMock, call
 import pytest
 from click.testing import CliRunner
 
+from licraft.alerts.alerts import make_alert
+from licraft.cli.common.terminal.errors import CommandError
 from licraft.cli.kubernetes import scale_down
 from licraft.cli.kubernetes.desired import Bootstrap, DesiredPool
 from licraft.cli.kubernetes.pods import PodStatus, StatefulSet, WaitingPod
@@ -314,3 +316,31 @@ def test_pod_with_bad_settings_exits_before_it_contacts_the_pool(tmp_path, monke
     result = CliRunner().invoke(cli, f"kubernetes run {options}")
     assert result.exit_code == 2
     assert error in result.stderr
+
+
+@pytest.mark.parametrize(
+    ("version", "states", "is_incomplete", "reason"),
+    [
+        ("0.2.0.dev0", "up up up", False, "my-pool-0 runs licraft 0.2.0.dev0"),
+        ("1.1.0", "up up up", False, "or upgrade to 1.2 first"),
+        ("1.2.0", "up up down", True, "or first upgrade and start my-pool-2"),
+        ("1.1.0", "up", False, ""),
+        ("1.2.0", "up up up", False, ""),
+        ("2.0.0", "up up up", True, ""),
+    ],
+)
+def test_the_hook_refuses_a_rollout_that_would_split_the_pool(
+    monkeypatch, version, states, is_incomplete, reason
+):
+    pod, replicas = running(0, states), len(states.split())
+    pod.view.version = version
+    if is_incomplete:
+        detail = "upgrade and start my-pool-2"
+        pod.view.concerns = [make_alert("upgrade_incomplete", "", detail=detail)]
+    monkeypatch.setattr(scale_down, "query_pods", lambda *_: [pod])
+    hook = scale_down.ScaleDown(PODS, replicas, replicas, str)
+    if reason:
+        with pytest.raises(CommandError, match=reason):
+            hook.run(60.0)
+    else:
+        assert hook.run(60.0)
