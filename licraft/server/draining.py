@@ -9,6 +9,7 @@ redistributed. A witness is drained permanently.
 import asyncio
 import logging
 from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass
 
 from licraft.core.command_outcomes import DenialCode
 from licraft.core.log.commands import Redistribute
@@ -35,24 +36,18 @@ _RETURN_S = 1.0
 _MOVE_S = 2.0
 
 
+@dataclass(eq=False, repr=False)
 class ServerDrainer:
     """Moves seats, clients and leadership off this server during a drain or a shutdown."""
 
-    def __init__(
-        self,
-        context: ServerContext,
-        lease: ServerLease,
-        grants: GrantManager,
-        lender: Lender,
-        responses: ResponseBuilder,
-        leader: LeaderDuties,
-    ) -> None:
-        self._context = context
-        self._lease = lease
-        self._grants = grants
-        self._lender = lender
-        self._responses = responses
-        self._leader = leader
+    _context: ServerContext
+    _lease: ServerLease
+    _grants: GrantManager
+    _lender: Lender
+    _responses: ResponseBuilder
+    _leader: LeaderDuties
+
+    def __post_init__(self) -> None:
         self._transfer_timer = IntervalTimer(_TRANSFER_EACH_S)
         self._needs_redistribution = True
 

@@ -5,6 +5,7 @@ while they apply, so that normal heartbeats stay fast.
 """
 
 from collections.abc import Awaitable
+from dataclasses import dataclass
 
 from licraft.schema.checkouts import HeartbeatRequest
 from licraft.server.admin.changes.release_requests import HeartbeatHandler, ReleaseRequests
@@ -15,23 +16,17 @@ from licraft.server.draining import ServerDrainer
 type _Result = HeartbeatsResult | Awaitable[HeartbeatsResult]
 
 
+@dataclass(eq=False, repr=False)
 class HeartbeatHandlerSelector:
     """Wraps the normal heartbeat handler while a special case applies.
 
     The special cases are a drain, and requests that a holder release its seats.
     """
 
-    def __init__(
-        self,
-        lease: ServerLease,
-        renew: HeartbeatHandler,
-        drainer: ServerDrainer,
-        release_requests: ReleaseRequests,
-    ) -> None:
-        self._lease = lease
-        self._renew = renew
-        self._drainer = drainer
-        self._release_requests = release_requests
+    _lease: ServerLease
+    _renew: HeartbeatHandler
+    _drainer: ServerDrainer
+    _release_requests: ReleaseRequests
 
     def select_handler(self) -> HeartbeatHandler:
         """Return the function that handles heartbeats until the next tick."""

@@ -6,7 +6,7 @@ it granted. All other decisions are made elsewhere.
 """
 
 import logging
-from dataclasses import astuple
+from dataclasses import astuple, dataclass
 
 from licraft.core.command_outcomes import DenialCode
 from licraft.core.log.commands import Member, MoveServer, RenewLease, ServerDown
@@ -25,26 +25,17 @@ from licraft.system.server_process_names import parse_machine_name
 log = logging.getLogger(__name__)
 
 
+@dataclass(eq=False, repr=False)
 class StatusTransitionHandler:
     """Updates this server's lease and checkout ledger when its status in the pool changes."""
 
-    def __init__(
-        self,
-        context: ServerContext,
-        lease: ServerLease,
-        grants: GrantManager,
-        lender: Lender,
-        mover: CheckoutMover,
-        ceilings: UsageCeilings,
-        change_events: ChangeEventEmitter,
-    ) -> None:
-        self._context = context
-        self._lease = lease
-        self._grants = grants
-        self._lender = lender
-        self._mover = mover
-        self._ceilings = ceilings
-        self._change_events = change_events
+    _context: ServerContext
+    _lease: ServerLease
+    _grants: GrantManager
+    _lender: Lender
+    _mover: CheckoutMover
+    _ceilings: UsageCeilings
+    _change_events: ChangeEventEmitter
 
     def on_server_up(self, event: ServerCameUp) -> None:
         """Handle the Raft log event that a server has come up.

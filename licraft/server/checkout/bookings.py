@@ -9,6 +9,7 @@ them, queued as if the request had arrived when the booking was made.
 
 import asyncio
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import dataclass
 from datetime import datetime
 from functools import partial
 
@@ -77,25 +78,19 @@ type _PlannedBooking = tuple[str, tuple[tuple[str, int], ...]]
 """A job id and the (feature, seats) pairs of its planned booking."""
 
 
+@dataclass(eq=False, repr=False)
 class BookingManager:
     """Creates, changes, starts, ends and lists the pool's bookings."""
 
-    def __init__(
-        self,
-        context: ServerContext,
-        grants: GrantManager,
-        responses: ResponseBuilder,
-        multi_feature: MultiFeatureHandler,
-        events: EventStream,
-        pricing: Pricing,
-    ) -> None:
-        self._pricing = pricing
-        self._context = context
-        self._grants = grants
-        self._responses = responses
-        self._multi_feature = multi_feature
-        self._events = events
-        self._committer = HoldCommitter(context, responses)
+    _context: ServerContext
+    _grants: GrantManager
+    _responses: ResponseBuilder
+    _multi_feature: MultiFeatureHandler
+    _events: EventStream
+    _pricing: Pricing
+
+    def __post_init__(self) -> None:
+        self._committer = HoldCommitter(self._context, self._responses)
         self._next_check_s = 0.0
         self._start_tasks: dict[_PlannedBooking, asyncio.Task[None]] = {}
 

@@ -16,7 +16,7 @@ are incomplete, it may grant new seats, subject to the policy (see `Tombstones`)
 import asyncio
 from collections.abc import Awaitable, Mapping
 from contextlib import AbstractContextManager
-from dataclasses import replace
+from dataclasses import dataclass, replace
 
 from msgspec import structs
 
@@ -65,40 +65,24 @@ from licraft.server.seats.tombstones import EndState
 _RETRY_S = 1.0
 
 
+@dataclass(eq=False, repr=False)
 class FailoverHandler:
     """Handles heartbeats for checkouts that this server does not have, as in a failover."""
 
-    def __init__(
-        self,
-        server: str,
-        grants: GrantManager,
-        lease: ServerLease,
-        mover: CheckoutMover,
-        responses: ResponseBuilder,
-        sharing: SharedSeatManager,
-        time_limits: TimeLimitTracker,
-        job_steps: JobStepManager,
-        admission: AdmissionController,
-        acquirer: SeatAcquirer,
-        remote_seats: RemoteSeatBroker,
-        forwarder: HeartbeatForwarder,
-        duplicates: DuplicateRemover,
-        missing_claims: MissingClaimFinder,
-    ) -> None:
-        self._missing_claims = missing_claims
-        self._duplicates = duplicates
-        self._server = server
-        self._grants = grants
-        self._lease = lease
-        self._mover = mover
-        self._responses = responses
-        self._sharing = sharing
-        self._time_limits = time_limits
-        self._job_steps = job_steps
-        self._admission = admission
-        self._acquirer = acquirer
-        self._remote_seats = remote_seats
-        self._forwarder = forwarder
+    _server: str
+    _grants: GrantManager
+    _lease: ServerLease
+    _mover: CheckoutMover
+    _responses: ResponseBuilder
+    _sharing: SharedSeatManager
+    _time_limits: TimeLimitTracker
+    _job_steps: JobStepManager
+    _admission: AdmissionController
+    _acquirer: SeatAcquirer
+    _remote_seats: RemoteSeatBroker
+    _forwarder: HeartbeatForwarder
+    _duplicates: DuplicateRemover
+    _missing_claims: MissingClaimFinder
 
     def heartbeat(
         self, fields: TokenFields, heartbeat: CheckoutHeartbeat, confirm: Mapping[str, int]

@@ -5,6 +5,7 @@ failover need no special handling. `SeatAcquirer` does the waiting.
 """
 
 from collections.abc import Awaitable, Callable, Mapping
+from dataclasses import dataclass
 from functools import partial
 
 from licraft.core.client_identity import ClientIdentity
@@ -28,22 +29,17 @@ from licraft.server.seats.token_fields import client_fields
 type CheckoutsResult = tuple[int, CheckoutsAnswer | Problem]
 
 
+@dataclass(eq=False, repr=False)
 class MultiFeatureHandler:
     """Handles checkout requests that cover several features."""
 
-    def __init__(
-        self,
-        checkouts: CheckoutHandler,
-        grants: GrantManager,
-        admission: AdmissionController,
-        responses: ResponseBuilder,
-        retries: RetryResolver,
-    ) -> None:
-        self._checkouts = checkouts
-        self._grants = grants
-        self._admission = admission
-        self._responses = responses
-        self._retries = retries
+    _checkouts: CheckoutHandler
+    _grants: GrantManager
+    _admission: AdmissionController
+    _responses: ResponseBuilder
+    _retries: RetryResolver
+
+    def __post_init__(self) -> None:
         self._id_generator = IdGenerator()
 
     def checkout(self, request: CheckoutsRequest) -> CheckoutsResult | Awaitable[CheckoutsResult]:

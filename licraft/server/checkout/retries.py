@@ -113,36 +113,26 @@ RETRY_RPC: Rpc[list[_Retry], list[_EarlierAttempt | None]] = Rpc(
 """Finds the earlier attempts of repeated checkout requests, and withdraws those that wait."""
 
 
+@dataclass(eq=False, repr=False)
 class RetryResolver:
     """Makes a checkout request count once, whichever servers its attempts have reached."""
 
-    def __init__(
-        self,
-        context: ServerContext,
-        grants: GrantManager,
-        responses: ResponseBuilder,
-        policy_evaluator: PolicyEvaluator,
-        job_steps: JobStepManager,
-        acquirer: SeatAcquirer,
-        responder: GrantResponder,
-        direct_claims: DirectClaims,
-        checkin: Callable[[CheckinRequest], CheckinResult | Awaitable[CheckinResult]],
-        sharing: SharedSeatManager,
-    ) -> None:
+    _context: ServerContext
+    _grants: GrantManager
+    _responses: ResponseBuilder
+    _policy_evaluator: PolicyEvaluator
+    _job_steps: JobStepManager
+    _acquirer: SeatAcquirer
+    _responder: GrantResponder
+    _direct_claims: DirectClaims
+    _checkin: Callable[[CheckinRequest], CheckinResult | Awaitable[CheckinResult]]
+    _sharing: SharedSeatManager
+
+    def __post_init__(self) -> None:
         self.retried_ids: dict[str | None, _RetryRecord] = {}
         """The IDs of recent retries. An unmarked request with one of them must go through `run`."""
-        self._checkin = checkin
-        self._sharing = sharing
-        self._direct_claims = direct_claims
-        self._context = context
-        self._grants = grants
-        self._responses = responses
-        self._policy_evaluator = policy_evaluator
-        self._job_steps = job_steps
-        self._acquirer = acquirer
-        self._responder = responder
-        self._batcher = RpcBatcher(context, RETRY_RPC)
-        context.peers.register(RETRY_RPC, lambda _, retries: self._find_all_locally(retries))
+        self._batcher = RpcBatcher(self._context, RETRY_RPC)
+        self._context.peers.register(RETRY_RPC, lambda _, retries: self._find_all_locally(retries))
 
     async def run[RequestT: (CheckoutRequest, CheckoutsRequest)](
         self,

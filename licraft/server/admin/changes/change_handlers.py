@@ -7,6 +7,7 @@ The command is recorded in the audit log with the requester's name.
 
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping, Sequence
+from dataclasses import dataclass
 from functools import partial
 
 from msgspec import UNSET, UnsetType
@@ -111,31 +112,22 @@ _DRY_RUN_COMMANDS = (InstallPolicy, RestorePool, SetClock)
 """
 
 
+@dataclass(eq=False, repr=False)
 class AdminChangeHandlers:
     """Handlers that turn administrators' requests into committed Raft commands."""
 
-    def __init__(
-        self,
-        context: ServerContext,
-        grants: GrantManager,
-        revoker: Revoker,
-        ledger_sync: LedgerSync,
-        license_manager: LicenseManager,
-        responses: ResponseBuilder,
-        views: PoolViews,
-        pool_time: PoolTimeEstimator,
-        policy_evaluator: PolicyEvaluator,
-    ) -> None:
-        self._context = context
-        self._grants = grants
-        self._revoker = revoker
-        self._ledger_sync = ledger_sync
-        self._license_manager = license_manager
-        self._responses = responses
-        self._views = views
-        self._pool_time = pool_time
-        self._policy_evaluator = policy_evaluator
-        self.ldap = LdapSynchronizer(context, self.commit)
+    _context: ServerContext
+    _grants: GrantManager
+    _revoker: Revoker
+    _ledger_sync: LedgerSync
+    _license_manager: LicenseManager
+    _responses: ResponseBuilder
+    _views: PoolViews
+    _pool_time: PoolTimeEstimator
+    _policy_evaluator: PolicyEvaluator
+
+    def __post_init__(self) -> None:
+        self.ldap = LdapSynchronizer(self._context, self.commit)
 
     # -- license ---------------------------------------------------------------------------
 

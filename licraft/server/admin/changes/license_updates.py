@@ -1,6 +1,7 @@
 """Handlers for the license updates that an administrator fetches with `licraft license refresh`."""
 
 from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
 from functools import partial
 
 from licraft.errors import LicenseError
@@ -18,20 +19,14 @@ from licraft.server.license.update_plan import UpdatePlan
 from licraft.server.license.updates import LicenseUpdater
 
 
+@dataclass(eq=False, repr=False)
 class LicenseUpdateHandlers:
     """Lists the vendors' addresses for updates, and installs a file that was fetched from one."""
 
-    def __init__(
-        self,
-        context: ServerContext,
-        updater: LicenseUpdater,
-        health_checks: HealthChecks,
-        changes: AdminChangeHandlers,
-    ) -> None:
-        self._context = context
-        self._updater = updater
-        self._health_checks = health_checks
-        self._changes = changes
+    _context: ServerContext
+    _updater: LicenseUpdater
+    _health_checks: HealthChecks
+    _changes: AdminChangeHandlers
 
     def list_vendors(self) -> LicenseUpdateList:
         """Return the address and the latest check of each vendor that publishes updates."""

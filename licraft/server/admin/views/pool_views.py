@@ -3,7 +3,7 @@
 import asyncio
 from collections import Counter
 from collections.abc import Awaitable, Container
-from dataclasses import asdict
+from dataclasses import asdict, dataclass
 from datetime import date
 from functools import partial
 from operator import itemgetter
@@ -79,34 +79,21 @@ _LINES_AT_ONCE = 100
 _FEATURES_AT_ONCE = 50
 
 
+@dataclass(eq=False, repr=False)
 class PoolViews:
     """Read-only handlers that present this server's view of the pool as HTTP response bodies."""
 
-    def __init__(
-        self,
-        context: ServerContext,
-        lease: ServerLease,
-        grants: GrantManager,
-        ledger_sync: LedgerSync,
-        license_manager: LicenseManager,
-        responses: ResponseBuilder,
-        health_checks: HealthChecks,
-        seat_counter: SeatCounter,
-        product_views: ProductViews,
-        leased_seats: LeasedSeats,
-        setup_progress: SetupProgress,
-    ) -> None:
-        self._setup_progress = setup_progress
-        self.product_views = product_views
-        self._context = context
-        self._lease = lease
-        self._grants = grants
-        self._ledger_sync = ledger_sync
-        self._license_manager = license_manager
-        self._responses = responses
-        self._health_checks = health_checks
-        self.seat_counter = seat_counter
-        self._leased_seats = leased_seats
+    _context: ServerContext
+    _lease: ServerLease
+    _grants: GrantManager
+    _ledger_sync: LedgerSync
+    _license_manager: LicenseManager
+    _responses: ResponseBuilder
+    _health_checks: HealthChecks
+    seat_counter: SeatCounter
+    product_views: ProductViews
+    _leased_seats: LeasedSeats
+    _setup_progress: SetupProgress
 
     async def wait_for_index(self, index: int) -> Problem | None:
         """Wait until this server has applied the Raft log up to `index`.

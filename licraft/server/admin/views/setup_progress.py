@@ -3,6 +3,8 @@
 The terminal and the web UI both show the steps that `GET /v1/pool` lists.
 """
 
+from dataclasses import dataclass
+
 from licraft.core.licenses.license import CodeStatus
 from licraft.core.seats.ledger import CheckoutLedger
 from licraft.schema.pool import SetupStep
@@ -25,20 +27,14 @@ _LICENSE_STEPS = (
 )
 
 
+@dataclass(eq=False, repr=False)
 class SetupProgress:
     """Determines what a new pool's administrator has to do next."""
 
-    def __init__(
-        self,
-        context: ServerContext,
-        ledger: CheckoutLedger,
-        proofs: ProofIssuer,
-        health: HealthChecks,
-    ) -> None:
-        self._context = context
-        self._ledger = ledger
-        self._proofs = proofs
-        self._health = health
+    _context: ServerContext
+    _ledger: CheckoutLedger
+    _proofs: ProofIssuer
+    _health: HealthChecks
 
     def has_first_use(self) -> bool:
         """Return whether the pool is still marked as new, although this server's seats were used.

@@ -6,6 +6,7 @@ continues in `SeatAcquirer`, like any other.
 """
 
 import asyncio
+from dataclasses import dataclass
 
 from licraft.core.client_identity import ClientIdentity
 from licraft.core.command_outcomes import CommandEffect
@@ -21,22 +22,17 @@ from licraft.server.checkout.quotas.quota_claimer import QuotaClaimer
 from licraft.server.seats.grants import GrantManager
 
 
+@dataclass(eq=False, repr=False)
 class DirectClaims:
     """Grants a limited checkout with one commit, if it has to wait for nothing else."""
 
-    def __init__(
-        self,
-        grants: GrantManager,
-        admission: AdmissionController,
-        responses: ResponseBuilder,
-        policy_evaluator: PolicyEvaluator,
-        quota_claimer: QuotaClaimer,
-    ) -> None:
-        self._grants = grants
-        self._admission = admission
-        self._responses = responses
-        self._policy_evaluator = policy_evaluator
-        self._quota_claimer = quota_claimer
+    _grants: GrantManager
+    _admission: AdmissionController
+    _responses: ResponseBuilder
+    _policy_evaluator: PolicyEvaluator
+    _quota_claimer: QuotaClaimer
+
+    def __post_init__(self) -> None:
         self._running: dict[str, asyncio.Event | None] = {}
         """The checkouts whose claims are being committed, with an event if a retry is waiting."""
 

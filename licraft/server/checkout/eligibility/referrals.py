@@ -1,6 +1,7 @@
 """Referrals: the denials with which a site sends a client on to its parent pool."""
 
 from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
 from typing import TypeVar
 
 from msgspec import structs
@@ -28,20 +29,14 @@ _REFERABLE_CODES = (
 """Not `limit_reached`: the parent counts personal limits separately, and would grant more."""
 
 
+@dataclass(eq=False, repr=False)
 class ParentReferrals:
     """Marks the denials of checkouts that the parent may grant. Other pools mark nothing."""
 
-    def __init__(
-        self,
-        responses: ResponseBuilder,
-        policy_evaluator: PolicyEvaluator,
-        license_manager: LicenseManager,
-        denials: DenialTracker,
-    ) -> None:
-        self._denials = denials
-        self._responses = responses
-        self._policy_evaluator = policy_evaluator
-        self._license_manager = license_manager
+    _responses: ResponseBuilder
+    _policy_evaluator: PolicyEvaluator
+    _license_manager: LicenseManager
+    _denials: DenialTracker
 
     def check_out(
         self, checkout: Callable[[_Request], _Outcome[_Grant]], request: _Request

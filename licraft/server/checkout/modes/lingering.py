@@ -51,24 +51,18 @@ class _PeerSeats:
     reported_s: float
 
 
+@dataclass(eq=False, repr=False)
 class LingerManager:
     """Holds checked-in seats on this server for their last user until the linger time expires."""
 
-    def __init__(
-        self,
-        grants: GrantManager,
-        policy_evaluator: PolicyEvaluator,
-        license_manager: LicenseManager,
-        quota_claimer: QuotaClaimer,
-        offers: OfferDirectory,
-        clock: Clock,
-    ) -> None:
-        self._license_manager = license_manager
-        self._quota_claimer = quota_claimer
-        self._grants = grants
-        self._policy_evaluator = policy_evaluator
-        self._offers = offers
-        self._clock = clock
+    _grants: GrantManager
+    _policy_evaluator: PolicyEvaluator
+    _license_manager: LicenseManager
+    _quota_claimer: QuotaClaimer
+    _offers: OfferDirectory
+    _clock: Clock
+
+    def __post_init__(self) -> None:
         self._seats: dict[str, _LocalSeat] = {}
         self.counts: Counter[str] = Counter()
         """The seats that linger on this server, by feature. Only views use this."""

@@ -40,22 +40,15 @@ class _Need:
     predecessor: LedgerCheckout | None
 
 
+@dataclass(eq=False, repr=False)
 class TakeoverPlanner:
     """Decides which existing checkouts give their seats and quotas to a request."""
 
-    def __init__(
-        self,
-        grants: GrantManager,
-        lingering: LingerManager,
-        sharing: SharedSeatManager,
-        code_selector: CodeSelector,
-        quota_claimer: QuotaClaimer,
-    ) -> None:
-        self._grants = grants
-        self._lingering = lingering
-        self._sharing = sharing
-        self._code_selector = code_selector
-        self._quota_claimer = quota_claimer
+    _grants: GrantManager
+    _lingering: LingerManager
+    _sharing: SharedSeatManager
+    _code_selector: CodeSelector
+    _quota_claimer: QuotaClaimer
 
     def find_predecessor(
         self, request: SeatRequest, client: ClientIdentity, options: AdmissionOptions

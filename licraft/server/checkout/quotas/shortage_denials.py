@@ -1,7 +1,7 @@
 """The denial of a request for which a feature has too few seats. Dry runs get the same one."""
 
 from collections.abc import Mapping
-from dataclasses import replace
+from dataclasses import dataclass, replace
 
 from licraft.core.command_outcomes import DenialCode
 from licraft.core.counting.seat_counting import count_seats, list_down_seats, sum_pool_held_seats
@@ -30,20 +30,14 @@ MAX_HOLDS_ITEMIZED = 200
 """With more pool-held entries, a denial gives only their sum, so that denying stays cheap."""
 
 
+@dataclass(eq=False, repr=False)
 class ShortageDenials:
     """Says where a feature's seats are. It decides nothing, and its cost is bounded."""
 
-    def __init__(
-        self,
-        context: ServerContext,
-        grants: GrantManager,
-        responses: ResponseBuilder,
-        policy_evaluator: PolicyEvaluator,
-    ) -> None:
-        self._policy_evaluator = policy_evaluator
-        self._context = context
-        self._grants = grants
-        self._responses = responses
+    _context: ServerContext
+    _grants: GrantManager
+    _responses: ResponseBuilder
+    _policy_evaluator: PolicyEvaluator
 
     def count(self, seats: FeatureSeats, use: Mapping[str, int] | None = None) -> SeatCounts:
         """Count a feature's seats in as much detail as a denial needs."""

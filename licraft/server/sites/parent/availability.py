@@ -89,20 +89,14 @@ def _count_spare_seats(
     return max(0, seats.leased - max(seats.in_use, resolve_limits(site.limits, feature).floor))
 
 
+@dataclass(eq=False, repr=False)
 class RemoteSeatEstimator:
     """Estimates how many seats this pool's parent, or its sites, would give for a request."""
 
-    def __init__(
-        self,
-        context: ServerContext,
-        leased_seats: LeasedSeats,
-        code_selector: CodeSelector,
-        demand_publisher: DemandPublisher,
-    ) -> None:
-        self._context = context
-        self._leased_seats = leased_seats
-        self._code_selector = code_selector
-        self._demand_publisher = demand_publisher
+    _context: ServerContext
+    _leased_seats: LeasedSeats
+    _code_selector: CodeSelector
+    _demand_publisher: DemandPublisher
 
     def count_for(self, request: SeatRequest) -> int:
         """Return the estimate, which is 0 in a pool that is no site and has none."""

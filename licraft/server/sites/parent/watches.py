@@ -2,6 +2,7 @@
 
 import asyncio
 from collections import Counter
+from dataclasses import dataclass
 
 from licraft.core.counting.lease_admission import list_held_seats, without_own_holders
 from licraft.core.site_records.sites import Site, resolve_limits
@@ -19,25 +20,19 @@ from licraft.server.sites.parent.reservations import ReservationGuard
 _CATCH_UP_S = 1.0
 
 
+@dataclass(eq=False, repr=False)
 class SiteWatches:
     """Answers each site's poll when there is news for that site."""
 
-    def __init__(
-        self,
-        context: ServerContext,
-        lease: ServerLease,
-        demand_publisher: DemandPublisher,
-        reservations: ReservationGuard,
-        catalogs: CatalogCache,
-        gateway: SiteGateway,
-    ) -> None:
-        self._context = context
-        self._lease = lease
-        self._demand_publisher = demand_publisher
-        self._reservations = reservations
-        self._catalogs = catalogs
-        self._gateway = gateway
-        self.calls = SiteCalls(context, self.on_site_changed)
+    _context: ServerContext
+    _lease: ServerLease
+    _demand_publisher: DemandPublisher
+    _reservations: ReservationGuard
+    _catalogs: CatalogCache
+    _gateway: SiteGateway
+
+    def __post_init__(self) -> None:
+        self.calls = SiteCalls(self._context, self.on_site_changed)
         self._latest: dict[str, tuple[str, int, int]] = {}
         """The instance, serial and number of each site's last poll here."""
         self._wakeups: dict[str, asyncio.Event] = {}
