@@ -44,8 +44,12 @@ def parse_received_license(text: str) -> ReceivedLicense:
         return ReceivedLicense(codes, None)
     # Only the words around a license file may be in another encoding.
     file = _cut_out_license_file(text).encode("utf-8", "surrogateescape")
-    has_note = "".join(ADDITIVE_NOTE.split()) in "".join(text.split())  # Mail changes spaces.
-    return ReceivedLicense(codes, decode_license_file(file), has_note)
+    return ReceivedLicense(codes, decode_license_file(file), has_additive_note(text))
+
+
+def has_additive_note(text: str) -> bool:
+    """Return whether a license file says that it keeps the installed codes."""
+    return "".join(ADDITIVE_NOTE.split()) in "".join(text.split())  # Mail changes spaces.
 
 
 def _cut_out_license_file(text: str) -> str:

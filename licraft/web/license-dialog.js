@@ -13,6 +13,8 @@ import { readTextFile, unwrapEmail } from "./text-files.js";
 
 const MAX_LINES = 50;
 const CODE = /LIC1\.([A-Za-z0-9_-]+)\.[A-Za-z0-9_-]{86}/g;
+// The server adds the codes of a file with this comment, instead of replacing the installed ones.
+const ADDITIVE_NOTE = /#\s*The\s+command\s+adds\s+these\s+codes\s+and\s+keeps\s+the\s+installed\s+ones\./;
 
 /** Decode a license code's payload. Only the server can verify the vendor's signature. */
 function decodeCode([code, payload]) {
@@ -105,10 +107,10 @@ function LicenseDialog() {
   const more = codes.filter((code) => !known.has(code.id));
   // Installing a file keeps the codes of other vendors.
   const vendors = new Set(codes.map((code) => code.vendor));
-  const removed =
-    sequence === null
-      ? []
-      : (installed?.codes || []).filter((code) => !given.has(code.id) && vendors.has(code.vendor));
+  const isAddition = sequence === null || ADDITIVE_NOTE.test(text);
+  const removed = isAddition
+    ? []
+    : (installed?.codes || []).filter((code) => !given.has(code.id) && vendors.has(code.vendor));
   const unusable = preview.result?.unusable;
   const onConfirm = async () => {
     if (sequence === null) await addCodes(more);
@@ -116,13 +118,13 @@ function LicenseDialog() {
     dropDraft("license");
     const added = formatList(more.map((code) => `${describeCode(code)}${code.starts ? ` from ${formatDate(code.starts)}` : ""}`));
     return {
-      message: sequence === null ? `Added ${added}.` : `License file ${sequence} is installed.`,
+      message: isAddition ? `Added ${added}.` : `License file ${sequence} is installed.`,
     };
   };
   const ready =
-    installed && (preview.result || preview.error) && (sequence !== null || more.length > 0);
+    installed && (preview.result || preview.error) && (!isAddition || more.length > 0);
   const fewer = preview.result?.fewer || Boolean(unusable);
-  const submitLabel = sequence !== null ? `Install file ${sequence}` : `Add ${formatCount(more.length, "code")}`;
+  const submitLabel = !isAddition ? `Install file ${sequence}` : `Add ${formatCount(more.length, "code")}`;
   return html`<${ChangeForm} title="Install license" submitLabel=${ready && (fewer ? `${submitLabel} anyway` : submitLabel)} dangerous=${fewer} onConfirm=${onConfirm}>
     <label>
       Paste a license file or one or more license codes
@@ -142,7 +144,7 @@ function LicenseDialog() {
       installed &&
       codes.length > 0 &&
       html`<div class="difference" role="status">
-      <h3>${sequence !== null ? `File ${sequence} ${installed.sequence ? `replaces file ${installed.sequence}` : "contains"}` : "Codes to add"}</h3>
+      <h3>${!isAddition ? `File ${sequence} ${installed.sequence ? `replaces file ${installed.sequence}` : "contains"}` : "Codes to add"}</h3>
       <ul>
         ${removed.slice(0, MAX_LINES).map((code) => html`<${CodeChange} key=${code.id} code=${code} sign="−" />`)}
         ${more.slice(0, MAX_LINES).map((code) => html`<${CodeChange} key=${code.id} code=${code} sign="+" />`)}

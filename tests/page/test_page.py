@@ -7,6 +7,7 @@ import pytest
 from support.real.processes import wait_for
 
 from licraft.licensing.codes import make_code
+from licraft.licensing.received_licenses import ADDITIVE_NOTE
 from page.browser import missing
 from page.helpers import (
     NO_TOLERANCE,
@@ -314,6 +315,19 @@ def test_a_license_code_is_previewed_before_it_is_added(open_ui, pool):
     page.get_by_role("button", name="Add 1 code").click()
     expect(feature_row(page, "mesh")).to_be_visible()
     assert pool.feature("alpha", "mesh")["deployed"] == 7
+
+
+def test_a_file_of_added_codes_removes_nothing(open_ui, pool):
+    before = pool.get("alpha", "/v1/license")
+    page = open_ui()
+    page.get_by_role("button", name="Install license").click()
+    text = pool.license_text({"mill": 3}, sequence=before["sequence"] + 1)
+    page.get_by_label("Paste a license file").fill(f"{ADDITIVE_NOTE}\n{text}")
+    expect(page.locator(".difference")).to_contain_text("3 seats of mill")
+    expect(page.locator(".difference .minus")).to_have_count(0)
+    page.get_by_role("button", name="Add 1 code", exact=True).click()
+    expect(feature_row(page, "mill")).to_be_visible()
+    assert len(pool.get("alpha", "/v1/license")["codes"]) == len(before["codes"]) + 1
 
 
 def test_a_license_file_is_compared_before_it_is_installed(open_ui, pool):

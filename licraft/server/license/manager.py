@@ -49,6 +49,7 @@ from licraft.server.license.merge import (
     append_license_codes,
     compare_with_installed,
     explain_unusable_file,
+    is_addition,
     merge_file,
     reject_license_faults,
     renumber_earlier_file,
@@ -204,14 +205,14 @@ class LicenseManager:
     async def install(self, text: str, alone: bool = False, force: bool = False) -> int:
         """Verify a license file, install it in the pool, and return the pool's new sequence number.
 
-        Other vendors' codes are kept unless `alone` is true. A file without a usable code needs
-        `force`. Raise `LicenseError` if the file is rejected, and `NotExecuted` or `OutcomeUnknown`
-        if it could not be committed.
+        Unless `alone` is true, other vendors' codes are kept, or all codes if the file says so. A
+        file without a usable code needs `force`. Raise `LicenseError` if the file is rejected, and
+        `NotExecuted` or `OutcomeUnknown` if it could not be committed.
         """
         file = await asyncio.to_thread(self._read_file, text)
 
         def merge(installed: LicenseFile) -> LicenseFile:
-            merged = merge_file(installed, file, self._keys, alone)
+            merged = self._merge_file(installed, file, alone)
             if not force and (reason := explain_unusable_file(file, merged, self.state)):
                 raise unusable_file_error(reason)
             return merged
@@ -315,8 +316,14 @@ class LicenseManager:
         if text.lstrip().startswith(f"{PREFIX}."):
             return PlannedLicense(self._merge_codes_text(state.license, text), "code")
         file = self._read_file(text)
-        merged = merge_file(state.license, file, self._keys, alone)
+        merged = self._merge_file(state.license, file, alone)
         return PlannedLicense(merged, unusable=explain_unusable_file(file, merged, state))
+
+    def _merge_file(self, installed: LicenseFile, file: LicenseFile, alone: bool) -> LicenseFile:
+        if alone or not is_addition(file, installed):
+            return merge_file(installed, file, self._keys, alone)
+        # The file's number is kept, so that `license_file` cannot undo a later rollback.
+        return self._add_new_codes(installed, file.codes, file.sequence)
 
     def _read_file(self, text: str) -> LicenseFile:
         """Parse and verify a vendor's license file, and name the remedy for an unknown key."""
@@ -332,7 +339,9 @@ class LicenseManager:
         codes = [self._parse_and_validate_license_code(code) for code in split_codes(text)]
         return self._add_new_codes(installed, codes)
 
-    def _add_new_codes(self, installed: LicenseFile, codes: Sequence[LicenseCode]) -> LicenseFile:
+    def _add_new_codes(
+        self, installed: LicenseFile, codes: Sequence[LicenseCode], sequence: int = 0
+    ) -> LicenseFile:
         """Return the pool's license file with `codes` added, or unchanged if it has them all."""
         by_id = {(known.vendor, known.id): known for known in installed.codes}
         new = []
@@ -345,9 +354,9 @@ class LicenseManager:
                     f"another code has the id {code.id} already ({describe_code(known)}): "
                     "ask the vendor for a code with an id of its own"
                 )
-        return (
-            append_license_codes(installed, new, self.state.pool, self._keys) if new else installed
-        )
+        if not new:
+            return installed
+        return append_license_codes(installed, new, self.state.pool, self._keys, sequence=sequence)
 
     async def update_installed_file(self, update: Callable[[LicenseFile], LicenseFile]) -> int:
         """Apply `update` to the pool's license file, and return the new sequence number.

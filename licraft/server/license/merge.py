@@ -26,6 +26,7 @@ from licraft.licensing.keys import VendorPublicKey
 from licraft.licensing.license_checks import find_license_faults
 from licraft.licensing.license_file import file_numbers, parse_license_file, write_license_file
 from licraft.licensing.price_checks import raise_if_faults
+from licraft.licensing.received_licenses import has_additive_note
 
 _UNUSABLE = {
     CodeStatus.EXPIRED: "expired",
@@ -60,7 +61,15 @@ def compare_with_installed(
     file: LicenseFile, installed: LicenseFile, keys: Sequence[VendorPublicKey]
 ) -> FileComparison:
     """Return how `file` compares with the pool's installed license file."""
+    known = {code.code for code in installed.codes}
+    if is_addition(file, installed) and known.issuperset(code.code for code in file.codes):
+        return FileComparison.SAME
     return _compare_by_vendor(file, installed, keys)[0]
+
+
+def is_addition(file: LicenseFile, installed: LicenseFile) -> bool:
+    """Return whether `file` says that its codes join the installed ones, and there are any."""
+    return bool(installed.codes) and has_additive_note(file.text)
 
 
 def merge_file(
@@ -106,16 +115,17 @@ def append_license_codes(
     pool: str,
     keys: Sequence[VendorPublicKey],
     dropped: Collection[LicenseCode] = (),
+    sequence: int = 0,
 ) -> LicenseFile:
     """Return the pool's next license file, with `codes` added and without the `dropped` ones.
 
     Raise `LicenseError` if the result is invalid.
 
-    This also increments the sequence number of each code's vendor.
+    This also increments the sequence number of each code's vendor, to at least `sequence`.
     """
     parts = _split_by_vendor(installed, keys)
     numbers = {
-        vendor: parts.get(vendor, _VendorSection()).number + 1
+        vendor: max(parts.get(vendor, _VendorSection()).number + 1, sequence)
         for vendor in {vendor_of(code, keys) for code in codes}
     }
     gone = {code.code for code in dropped}
@@ -126,7 +136,7 @@ def append_license_codes(
     ]
     rows += ((code, numbers[vendor_of(code, keys)]) for code in codes)
     named = installed.pool if installed.sequence else pool
-    return _build_license_file(named, installed.sequence + 1, rows)
+    return _build_license_file(named, max(installed.sequence + 1, sequence), rows)
 
 
 def renumber_earlier_file(

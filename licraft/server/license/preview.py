@@ -81,8 +81,9 @@ def preview_license_change(
     """Compare the installed license with a planned one, for today and all later days.
 
     The result lists features that would have fewer seats, narrower terms or a worse price on any
-    day, settings that would be replaced, features for which only some seats expire, likely mistakes
-    in the new codes, and new policy warnings. `used` gives the seats in use by feature.
+    day, or a second vendor. It also lists settings that would be replaced, features for which only
+    some seats expire, likely mistakes in the new codes, and new policy warnings. `used` gives the
+    seats in use by feature.
     """
     new = plan.file
     description = plan.description
@@ -113,6 +114,8 @@ def preview_license_change(
     less += _describe_worse_prices(old_prices, prices, description)
     less += describe_narrower_terms(state, new, keys, description)
     less += _describe_replaced_targets(state, new, description)
+    shared = {each.feature for each in find_shared_names(state, state.license, keys)}
+    less += (s.describe() for s in find_shared_names(state, new, keys) if s.feature not in shared)
     lines = _truncate(less, _MAX_LOSSES, "more reduction") + _truncate(
         later, _MAX_LISTED, "more feature"
     )
@@ -124,9 +127,6 @@ def preview_license_change(
     lines += islice(_warn_about_other_pools(state, new, known), _MAX_LISTED)
     lines += islice(lint_pool_license_codes(mine, today, known), _MAX_LISTED)
     lines += islice(_describe_differing_options(state, new), _MAX_LISTED)
-    shared = set(find_shared_names(state, state.license, keys))
-    added = (each for each in find_shared_names(state, new, keys) if each not in shared)
-    lines += (each.describe() for each in islice(added, _MAX_LISTED))
     warned = set(find_price_warnings(state.license, pool, today, key))
     warnings = find_price_warnings(new, pool, today, key)
     lines += islice((line for line in warnings if line not in warned), _MAX_LISTED)

@@ -95,7 +95,10 @@ def test_the_manuals_recipe_serves_200_customers(pool, monkeypatch):
     assert installed_ids(pool) > {*before, "o-5", "extra"}
     with pool.checkout("cad", count=10), pytest.raises(ClientError, match="10"):
         pool.checkout("cad")
-    pool.install_license(Path("renewed/firm-5.pool.lic").read_text())  # As the web UI does.
+    sent, kept = Path("renewed/firm-5.pool.lic").read_text(), installed_ids(pool)
+    pool.install_license(sent)  # As the web UI does.
+    assert installed_ids(pool) == kept
+    pool.install_license(sent, alone=True)
     assert [code.status for code in pool.license().codes] == ["valid", "not_started"]
 
     monkeypatch.delenv("LICRAFT_SERVERS")

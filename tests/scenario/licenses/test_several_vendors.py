@@ -256,6 +256,7 @@ async def test_a_feature_name_of_two_vendors_is_reported_before_and_after(terms,
         second = make_code(OTHER, **{"feature": "cad", "count": 3, "vendor": "Zenit"} | terms)
         text = f"sequence: 1\ncodes:\n- code: {second}\n"
         preview = await pool.server("alpha").admin.change_handlers.preview_license(text)
+        assert preview.fewer or not is_shared, "the installation needs confirmation"
         await must_install(pool, text, "alpha")
         await pool.advance(2)
         vendors = (

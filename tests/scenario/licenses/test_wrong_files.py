@@ -11,6 +11,7 @@ from support.virtual.sites import Company
 from licraft.licensing.codes import make_code, read_code
 from licraft.licensing.keys import generate
 from licraft.licensing.license_file import write_license_file
+from licraft.licensing.received_licenses import ADDITIVE_NOTE
 from licraft.schema.features import BorrowingRequest, DistributionRequest
 from licraft.schema.licenses import Installed, RollbackRequest
 from licraft.schema.servers import ServerRequest
@@ -108,7 +109,8 @@ async def test_another_signer_is_reported_and_its_rollback_restores_the_first():
         await install(pool, bound)
         codes = server.state.license.codes
         text = write_license_file(None, 1, [read_code(make_code(other, **bound), ())])
-        assert not (await admin(pool).preview_license(text)).fewer
+        (only,) = (await admin(pool).preview_license(text)).lines
+        assert "licensed by several vendor keys" in only
         found = await admin(pool).preview_license(text, alone=True)
         assert pool.key.public.fingerprint in found.lines[0]
         await admin(pool).install_license(text, alone=True)
@@ -224,3 +226,31 @@ async def test_a_replacement_server_gets_the_settings_of_its_name():
         await pool.advance(10.0)
         gamma = pool.server("alpha").admin.views.get_feature("cad").servers["gamma"]
         assert (gamma.target, gamma.allocated, gamma.floor) == (8, 8, 3)
+
+
+@pytest.mark.parametrize("is_configured", [False, True], ids=["uploaded", "license_file"])
+async def test_a_file_of_added_codes_keeps_the_installed_ones(is_configured):
+    async with a_pool() as pool:
+        await install(pool, CAD)
+        server = pool.server("alpha")
+
+        async def reload_and_list_features():
+            server.license_manager.reload()
+            await pool.advance(2.0)
+            assert (server.license_manager.alerts, server.license_manager.conflict) == ([], None)
+            return [code.feature for code in server.state.license.codes]
+
+        pool.sequence = 1_800_000_000  # A sales register numbers its files by the time.
+        text = f"{ADDITIVE_NOTE}\n{file_of(pool, SIM)}"
+        assert not (await admin(pool).preview_license(text)).fewer
+        assert (await admin(pool).preview_license(text, alone=True)).fewer
+        if is_configured:
+            pool.given_license("alpha").write_text(text)
+        else:
+            assert isinstance(await admin(pool).install_license(text), Installed)
+        assert await reload_and_list_features() == ["cad", "sim"]
+        sequence = server.state.license.sequence
+        assert (await admin(pool).install_license(text)).sequence == sequence
+        assert await reload_and_list_features() == ["cad", "sim"]
+        await roll_back(pool)
+        assert await reload_and_list_features() == ["cad"]
