@@ -13,7 +13,7 @@ from licraft.cli.common.ending_checkouts import announce_ending
 from licraft.cli.common.parameters.feature_parameter import feature_parameter
 from licraft.cli.common.parameters.input_files import display_path, read_bytes, reject_wrong_file
 from licraft.cli.common.parameters.options import PoolOptions, with_pool_options
-from licraft.cli.common.terminal.confirmation import unannounced_option
+from licraft.cli.common.terminal.confirmation import require_confirmation, yes_option
 from licraft.cli.common.terminal.output import (
     Columns,
     is_stderr_terminal,
@@ -156,7 +156,7 @@ def add(
 @click.argument("feature")
 @click.argument("users", metavar="[USER]...", nargs=-1)
 @_file_option
-@unannounced_option
+@yes_option
 @with_pool_options
 def remove(
     pool_options: PoolOptions,
@@ -169,7 +169,7 @@ def remove(
 
     A place that was never used is free at once. Any other place stays taken until the user's seats
     have expired and the vendor's waiting time has passed. Offline seats last until they expire or
-    are returned. Without --yes, the command first names any checkouts.
+    are returned. If checkouts would end, the command needs confirmation.
 
     The command stops at the first user that fails. JSON field: `changes`.
 
@@ -182,12 +182,12 @@ def remove(
         literal = printed | {name: name for name in listed}
         names = _collect_users(users, files, literal)
         unique = {name if name in literal else user_key(name): name for name in names}
-        if not yes:
-            announce_ending(
-                client,
-                [CheckoutFilter(None, None, feature)],
-                select=lambda c: c.feature == feature and user_key(c.client.user) in unique,
-            )
+        if not yes and announce_ending(
+            client,
+            [CheckoutFilter(None, None, feature)],
+            select=lambda c: c.feature == feature and user_key(c.client.user) in unique,
+        ):
+            require_confirmation("applications that lose their seats may exit without saving")
         sender = _ChangeSender(partial(client.remove_named_user, feature))
         _change_each(pool_options, [*unique.values()], sender)
 

@@ -19,7 +19,7 @@ from licraft.cli.common.parameters.options import (
     with_pool_options,
 )
 from licraft.cli.common.parameters.param_types import CountParam
-from licraft.cli.common.terminal.confirmation import unannounced_option
+from licraft.cli.common.terminal.confirmation import require_confirmation, yes_option
 from licraft.cli.common.terminal.errors import DENIED, OK, CommandError
 from licraft.cli.common.terminal.messages import format_paid
 from licraft.cli.common.terminal.output import (
@@ -294,14 +294,14 @@ def show(pool_options: PoolOptions, whole_pool: bool) -> None:
 
 @offline.command("write-off")
 @click.argument("id")
-@unannounced_option
+@yes_option
 @with_pool_options
 def write_off(pool_options: PoolOptions, id: str, yes: bool) -> None:
     """Free the offline seats of a lost machine (administrator).
 
     The lost machine can still use the seats until they expire. Until then, `licraft status` warns
-    that usage may exceed the license. `licraft offline list --all-machines` shows the ID. Without
-    --yes, the command first names the holder.
+    that usage may exceed the license. `licraft offline list --all-machines` shows the ID. The
+    command names the holder, and needs confirmation.
 
     \b
     licraft offline write-off k3m97qpx --token-file admin.token
@@ -310,9 +310,9 @@ def write_off(pool_options: PoolOptions, id: str, yes: bool) -> None:
 
     with pool_options.create_client() as client:
         if not yes and (held := next((each for each in client.offline() if each.id == id), None)):
-            print_message(
-                f"{(held.product or held).feature}: the offline checkout of "
-                f"{name_holder(held.client)} will end at {held.until}, without a renewal"
+            require_confirmation(
+                f"{(held.product or held).feature}: {name_holder(held.client)} can still use the "
+                f"seats until {held.until}, so usage could exceed the license"
             )
         client.write_off(id)
     pool_options.print_result(

@@ -9,7 +9,8 @@ from licraft.cli.common.parameters.feature_parameter import feature_parameter
 from licraft.cli.common.parameters.options import PoolOptions, with_pool_options
 from licraft.cli.common.terminal.confirmation import (
     after_change,
-    unannounced_option,
+    require_confirmation,
+    yes_option,
 )
 from licraft.cli.common.terminal.errors import CommandError
 from licraft.cli.common.terminal.output import format_seats, print_message, sanitize_for_terminal
@@ -35,7 +36,7 @@ _MAX_CHECKOUTS_SHOWN = 10
 @click.option("--host", metavar="HOST", help="Release all your checkouts of FEATURE on HOST.")
 @click.option("--id", metavar="ID", help="Release this checkout; `licraft holders` lists the IDs.")
 @click.option("--no-wait", is_flag=True, help="Do not wait until the seats are free.")
-@unannounced_option
+@yes_option
 @with_pool_options
 def release(
     pool_options: PoolOptions,
@@ -52,7 +53,8 @@ def release(
 
     Other seats need a `self_release` rule in the policy. The application that holds the seat loses
     it at its next heartbeat, and may exit without saving. The seat is not free until then, so this
-    command waits. If you have several checkouts on other machines, select one with --host or --id.
+    command needs confirmation, and then waits. If you have several checkouts on other machines,
+    select one with --host or --id.
 
     JSON fields: `released` (the checkout IDs) and `free` (whether the seats are free already).
 
@@ -82,7 +84,9 @@ def release(
             apps = (
                 f"{each.client.app or 'an application'} on {_format_host(each)}" for each in chosen
             )
-            print_message(f"ending the checkout of {', '.join(apps)}: it may exit without saving")
+            require_confirmation(
+                f"{', '.join(apps)} would lose its seat, and may exit without saving"
+            )
         released = [
             each for seat in chosen if (each := _release_checkout(client, seat)) is not None
         ]

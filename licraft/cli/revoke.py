@@ -14,7 +14,7 @@ from licraft.cli.common.checkout_filters import (
 )
 from licraft.cli.common.ending_checkouts import announce_ending
 from licraft.cli.common.parameters.options import PoolOptions, with_pool_options
-from licraft.cli.common.terminal.confirmation import unannounced_option
+from licraft.cli.common.terminal.confirmation import require_confirmation, yes_option
 from licraft.cli.common.terminal.errors import DENIED, OK
 from licraft.cli.common.terminal.output import print_message
 from licraft.errors import ClientError, Denied, NotAuthorized
@@ -51,7 +51,7 @@ if TYPE_CHECKING:
     multiple=True,
     help="With --host or --user: only this feature or product; repeat for more.",
 )
-@unannounced_option
+@yes_option
 @with_pool_options
 def revoke(
     pool_options: PoolOptions,
@@ -69,7 +69,7 @@ def revoke(
     seats are not revoked. A parent pool also revokes checkouts at its sites, and the exit status is
     3 if one of them cannot be reached.
 
-    Without --yes, the command first names the holders.
+    With --host or --user, the command names the holders, and needs confirmation.
 
     JSON field: `removed`, with the ID, or with all revoked IDs for --host or --user.
 
@@ -87,12 +87,12 @@ def revoke(
     whose = f"{' or '.join(features)} by {whose}" if features else whose
     filters = combine_filters(hosts, users, features)
     with pool_options.create_client() as client:
-        if not yes:
-            announce_ending(client, filters, select=lambda each: id in (None, each.id))
         if id is not None:
             client.remove(id)
             pool_options.print_result({"removed": id}, f"checkout {id} is revoked")
             return OK
+        if not yes and announce_ending(client, filters):
+            require_confirmation("applications that lose their seats may exit without saving")
         revoked: dict[str, AuthorizationView] = {}
         failed_sites = set[str]()
         try:

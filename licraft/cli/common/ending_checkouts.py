@@ -24,15 +24,13 @@ def announce_ending(
     *,
     select: Callable[[AuthorizationView], bool] = lambda _: True,
     site: str | None = None,
-    fate: str = "will end",
+    fate: str = "would end",
 ) -> bool:
     """Print the selected checkouts by feature. Return False if there are certainly none."""
     try:
         lists = [each.fetch(client, "checkouts", site) for each in filters]
-    except Denied, InvalidRequest:
-        return True  # The change itself reports an unknown name.
-    except PoolUnavailable:
-        print_message("the affected checkouts cannot be listed")
+    except (Denied, InvalidRequest, PoolUnavailable) as error:
+        print_message(f"the affected checkouts cannot be listed: {error}")
         return True
     found = {c.id: c for listing in lists for c in listing.authorizations if select(c)}
     by_feature: dict[str, list[AuthorizationView]] = {}

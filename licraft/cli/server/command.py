@@ -181,20 +181,26 @@ def add(pool_options: PoolOptions, name: str, address: str, directory: Path, wit
     default=find_pool_directory,
     help="The pool directory, with ca.key; default: the current or the connected one.",
 )
-def certificate(name: str, directory: Path) -> None:
+@yes_option
+def certificate(name: str, directory: Path, yes: bool) -> None:
     """Create an HTTPS certificate for the server NAME.
 
     Use the certificate for `api.tls` in the server's configuration. It is valid for 820 days,
     because macOS rejects longer-lived certificates. `licraft status` warns a month before it
     expires; renew it with `licraft renew`.
 
-    No server is contacted.
+    No server is contacted. Replacing a certificate from another CA needs confirmation.
 
     \b
     licraft server certificate alpha --dir pool
     """
+    from licraft.provisioning.external_certificates import read_certificates
     from licraft.provisioning.pool_files import write_https_certificate
+    from licraft.system.certificate_names import is_from_pool_ca
 
+    path = directory / f"{name}-https.crt"
+    if not yes and not all(map(is_from_pool_ca, read_certificates(path)[:1])):
+        require_confirmation(f"{path} is from another CA, and would be overwritten with its key")
     written = write_https_certificate(directory, name, datetime.now(UTC))
     click.echo(f"wrote {' and '.join(map(str, written))}")
 

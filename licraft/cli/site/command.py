@@ -11,7 +11,6 @@ from licraft.cli.common.parameters.options import PoolOptions, with_pool_options
 from licraft.cli.common.terminal.confirmation import (
     after_change,
     require_confirmation,
-    unannounced_option,
     yes_option,
 )
 from licraft.cli.common.terminal.errors import CommandError
@@ -54,7 +53,7 @@ class _SiteGroup(click.Group):
             ) from None
 
 
-_ENDS_WITH_LEASE = "will end with the site's lease"
+_ENDS_WITH_LEASE = "would end with the site's lease"
 
 
 @click.group(cls=_SiteGroup, commands=[join, leave, list_, show])
@@ -163,14 +162,14 @@ def set_(pool_options: PoolOptions, name: str, changes: LimitChanges) -> None:
 
 @site.command()
 @_name_argument
-@unannounced_option
+@yes_option
 @with_pool_options
 def revoke(pool_options: PoolOptions, name: str, yes: bool) -> None:
     """Revoke a site's credential (administrator).
 
     The site gets no more seats and no renewals. It can use the seats that it has until their lease
     ends. They come back then, or with a write-off. `licraft site add` gives the site a new
-    credential. Without --yes, the command first names the site's checkouts.
+    credential. If checkouts would end, the command needs confirmation.
 
     JSON fields: `site`, `index`, `freed` and `protected`.
 
@@ -178,8 +177,8 @@ def revoke(pool_options: PoolOptions, name: str, yes: bool) -> None:
     licraft site revoke lyon
     """
     with pool_options.create_client() as client:
-        if not yes:
-            announce_ending(client, site=name, fate=_ENDS_WITH_LEASE)
+        if not yes and announce_ending(client, site=name, fate=_ENDS_WITH_LEASE):
+            require_confirmation(f"the site {name} would get no more seats and no renewals")
         change = client.revoke_site(name)
         with after_change(f"the site {name} is revoked"):
             found = client.site(name, change.index)
@@ -263,7 +262,7 @@ def _describe_risk(site_view: SiteView, earlier: bool) -> str:
 
 @site.command()
 @_name_argument
-@unannounced_option
+@yes_option
 @with_pool_options
 def remove(pool_options: PoolOptions, name: str, yes: bool) -> None:
     """Remove a site that holds no seats, with its limits and credential (administrator).
@@ -280,5 +279,6 @@ def remove(pool_options: PoolOptions, name: str, yes: bool) -> None:
         # Holders of uncounted features need no leased seats, so they do not prevent the removal.
         if not yes and client.site(name).state == "connected":
             announce_ending(client, site=name, fate=_ENDS_WITH_LEASE)
+            require_confirmation(f"the site {name} is connected, and would lose its credential")
         change = client.remove_site(name)
     pool_options.print_result(change, f"removed the site {name}")

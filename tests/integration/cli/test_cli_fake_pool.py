@@ -259,7 +259,7 @@ def test_revoke_by_host(pool):
     alpha.always[GRANT] = Reply(200, {**HOLDERS, "authorizations": holders})
     alpha.always[f"{GRANT}/id-2"] = Reply(204)
     alpha.always[f"{GRANT}/id-1"] = problem(404, "not_found")  # Checked in a moment ago.
-    result = licraft("revoke", "--host", "ws12", "--json")
+    result = licraft("revoke", "--host", "ws12", "--json", "--yes")
     assert (result.exit_code, json.loads(result.stdout)) == (0, {"removed": ["id-2", "id-1"]})
     assert "no checkout data was received from beta" in result.stderr
     assert "id-3" not in "".join(path for path, _ in alpha.requests)
@@ -275,9 +275,9 @@ def test_revoke_by_user(pool):
     ]
     alpha.always[GRANT] = Reply(200, {**HOLDERS, "authorizations": holders})
     alpha.always |= {f"{GRANT}/{id}": Reply(204) for id in clients}
-    removed = json.loads(licraft("revoke", "--user", "ann", "--json").stdout)["removed"]
+    removed = json.loads(licraft("revoke", "--user", "ann", "--json", "--yes").stdout)["removed"]
     assert removed == ["id-1", "id-3"]
-    both = licraft("revoke", "--user", "ann", "--host", "ws2")
+    both = licraft("revoke", "--user", "ann", "--host", "ws2", "--yes")
     assert both.stdout == "1 checkout of ann on ws2 is revoked\n"
 
 

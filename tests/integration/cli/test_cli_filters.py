@@ -73,7 +73,7 @@ def test_holders_lists_what_revoke_ends(server, filters, ids):
     listed = json.loads(licraft(f"holders {filters} --json").stdout)
     assert [each["id"] for each in listed["authorizations"]] == [*ids]
     assert listed["total"] == len(ids)
-    assert json.loads(licraft(f"revoke {filters} --json").stdout) == {"removed": [*ids]}
+    assert json.loads(licraft(f"revoke {filters} --json --yes").stdout) == {"removed": [*ids]}
 
 
 @pytest.mark.parametrize("words", ["cad sim", "--feature cad sim", "--feature cad --feature sim"])

@@ -159,7 +159,7 @@ def test_named_users(run, save, pool):
     for junk in ("a,b", "users.csv", "\ufeffann\r"):
         pool.grant("alpha", "paint", 1, client={"user": junk})
     printed = [line.split()[0] for line in run("named-users list paint").splitlines()[2:]]
-    run("named-users remove paint", *printed)
+    run("named-users remove paint --yes", *printed)
     assert run("named-users list paint").count("removed") == 3
 
 
@@ -168,7 +168,7 @@ def test_revoke_honors_every_user_and_host(run, pool):
         pool.grant("alpha", "cad", 1, client={"user": user, "host": host}).body["id"]
         for user, host in [("ann", "a"), ("jo\u0308rg", "b"), ("ann", "c"), ("cy", "a")]
     ]
-    printed = run("revoke --json --user ann --user j\u00f6rg --host a --host b")
+    printed = run("revoke --json --yes --user ann --user j\u00f6rg --host a --host b")
     assert json.loads(printed)["removed"] == ids[:2]
 
 

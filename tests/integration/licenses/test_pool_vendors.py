@@ -141,7 +141,7 @@ def test_a_wrong_file_is_refused_unless_forced_and_rolled_back_with_one_command(
 
 
 @pytest.mark.gate
-def test_commands_name_the_checkouts_that_they_end_and_ask_only_about_a_side_effect(
+def test_commands_name_the_checkouts_that_they_would_end_and_need_confirmation(
     make_pool, monkeypatch
 ):
     pool = make_pool({"sim": 5}, servers=1)
@@ -150,7 +150,6 @@ def test_commands_name_the_checkouts_that_they_end_and_ask_only_about_a_side_eff
     (pool.directory / "policy.yaml").write_text(policy)
     with Client(pool.urls["alpha"], token=pool.admin, user="ann", host="ws1") as client:
         client.add_code(make_code(pool.vendor, feature="cad", named_users=2))
-        client.add_site("lyon")
         seat = client.checkout("cad")
         offline = client.take_offline("sim")
         time.sleep(1.0)  # The checkout must be older than the policy's limit.
@@ -158,13 +157,15 @@ def test_commands_name_the_checkouts_that_they_end_and_ask_only_about_a_side_eff
         assert (status, "ann@ws1" in said, "[y/N]" in said) == (1, True, True), said
         assert len(client.authorizations().authorizations) == 1
         for words in (
-            ("revoke", seat.id),
-            ("revoke", "--host", "ws1"),
+            ("policy", "install", "policy.yaml", "--anyway"),
             ("named-users", "remove", "cad", "ANN"),
+            ("revoke", "--host", "ws1"),
             ("offline", "write-off", offline.id),
         ):
-            client.checkout("cad" if words[0] == "named-users" else "sim")
-            status, said = at_a_terminal(pool, "n\n", *words)
-            assert (status, "ann@ws1" in said, "[y/N]" in said) == (0, True, False), said
-        assert at_a_terminal(pool, "n\n", "site", "revoke", "lyon")[0] == 0
+            refused = pool.licraft(*words)
+            assert (refused.returncode, "ann@ws1" in refused.stderr) == (1, True), refused.stderr
+            assert [each.id for each in client.authorizations().authorizations] == [seat.id]
+        assert not client.offline()[0].written_off
+        assert pool.licraft("named-users", "remove", "cad", "ANN", "--yes").returncode == 0
+        assert at_a_terminal(pool, "y\n", "offline", "write-off", offline.id)[0] == 0
         assert client.offline()[0].written_off

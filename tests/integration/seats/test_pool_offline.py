@@ -169,9 +169,10 @@ def test_written_off_seat_is_revoked_if_its_machine_is_still_reachable(pool, lic
         taken = client.take_offline("cad", days=6 / DAY_S)
         seat = client.checkout("cad", on_lost=lambda seat: lost.set())
         assert taken.id in licraft("offline", "list", "--all-machines")
-        client_token = licraft("offline", "write-off", taken.id, token=pool.client, status=5)
+        write_off = "offline", "write-off", taken.id, "--yes"
+        client_token = licraft(*write_off, token=pool.client, status=5)
         assert "needs the admin token" in client_token
-        licraft("offline", "write-off", taken.id)
+        licraft(*write_off)
         assert "written off" in licraft("offline", "list", "--all-machines")
         assert "may be in use beyond the license" in licraft("status")
         assert lost.wait(20)

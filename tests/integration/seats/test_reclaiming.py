@@ -88,7 +88,9 @@ def test_a_user_releases_the_seat_on_another_machine(pool):
         assert "select one with --host or --id" in licraft(pool, "release", "cad").stderr
         with pytest.raises(Denied, match="belongs to ann, not bob"):
             bob.release_seat(seat.id)
-        released = licraft(pool, "release", "cad", "--host", "office")
+        refused = licraft(pool, "release", "cad", "--host", "office")
+        assert (refused.returncode, "may exit without saving" in refused.stderr) == (1, True)
+        released = licraft(pool, "release", "cad", "--host", "office", "--yes")
         assert (released.returncode, released.stdout) == (0, "released 1 seat of cad on office\n")
         assert bob.checkout("cad").valid
         wait_for(lambda: seat.lost, 30, "its program knows")

@@ -77,7 +77,8 @@ def test_a_site_is_managed_from_its_first_lease_to_its_removal(make_pool):
     assert changed["limits"] == {"cad": {"floor": 2, "cap": None, "lease": 3600}}
     assert changed["defaults"]["cap"] == 6
 
-    assert "runs on its own with 2 cad" in run(parent, "site revoke lyon")
+    assert "would lose its credential" in run(parent, "site remove lyon", 1)
+    assert "runs on its own with 2 cad" in run(parent, "site revoke lyon --yes")
     assert "refuses this site" in run(site, f"site join lyon.site --wait {READY_S}", 5)
     assert "request fewer" not in run(site, "exec cad -n 5 -- true", 1)
     assert "cannot return them now" in run(site, "site leave --yes", 3)

@@ -112,9 +112,12 @@ def test_the_parents_commands_cover_a_site_with_the_callers_role(make_pool):
     why = parent.licraft("why", "cad").stdout
     assert (row["id"] in why, "unused seats" in why) == (True, False)
     assert "asked ann at the site lyon" in parent.licraft("ask", "cad").stdout
-    assert "1 checkout of ann is revoked" in parent.licraft("revoke", "--user", "ann").stdout
+    refused = parent.licraft("site", "revoke", "lyon")
+    assert (refused.returncode, "1 checkout would end" in refused.stderr) == (1, True)
+    revoked = parent.licraft("revoke", "--user", "ann", "--yes")
+    assert "1 checkout of ann is revoked" in revoked.stdout
     assert lyon.feature("alpha")["in_use"] == 0
     lyon.kill("alpha")
     assert "cannot reach the site lyon" in parent.licraft("holders").stderr
     assert parent.licraft("revoke", row["id"]).returncode == 3
-    assert parent.licraft("revoke", "--user", "ann").returncode == 3
+    assert parent.licraft("revoke", "--user", "ann", "--yes").returncode == 3

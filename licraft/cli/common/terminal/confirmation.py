@@ -38,7 +38,3 @@ def after_change(description: str) -> Iterator[None]:
 
 
 yes_option = click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
-unannounced_option = click.option(
-    "--yes", is_flag=True, help="Do not name the affected checkouts first."
-)
-"""For a command whose purpose is to end checkouts. A question would stop scripts."""

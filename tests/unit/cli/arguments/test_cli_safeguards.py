@@ -4,9 +4,13 @@ import os
 import pty
 import subprocess
 import sys
+from datetime import UTC, datetime, timedelta
 
 import pytest
 from click.testing import CliRunner
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes, serialization
+from cryptography.hazmat.primitives.asymmetric import ec
 
 from licraft.cli.main import cli
 from licraft.errors import SettingsError
@@ -52,3 +56,21 @@ def test_without_a_terminal_the_refusal_names_the_consequence_and_the_option(tmp
     assert "use --yes" in refused.stderr
     assert CliRunner().invoke(cli, [*words, "--yes"]).exit_code == 0
     assert (tmp_path / "allow-empty").exists()
+
+
+def test_server_certificate_overwrites_another_cas_files_only_with_yes(tmp_path):
+    pool = tmp_path / "pool"
+    issue = ["server", "certificate", "alpha", "--dir", str(pool)]
+    assert CliRunner().invoke(cli, ["init", str(pool)]).exit_code == 0
+    assert [CliRunner().invoke(cli, issue).exit_code for _ in range(2)] == [0, 0]
+    key = ec.generate_private_key(ec.SECP256R1())
+    name = x509.Name.from_rfc4514_string("CN=Company CA")
+    now = datetime.now(UTC)
+    builder = x509.CertificateBuilder(name, name, key.public_key(), 1, now, now + timedelta(days=9))
+    bought = builder.sign(key, hashes.SHA256()).public_bytes(serialization.Encoding.PEM)
+    (pool / "alpha-https.crt").write_bytes(bought)
+    refused = CliRunner().invoke(cli, issue)
+    assert (refused.exit_code, "from another CA" in refused.stderr) == (1, True)
+    assert (pool / "alpha-https.crt").read_bytes() == bought
+    assert CliRunner().invoke(cli, [*issue, "--yes"]).exit_code == 0
+    assert (pool / "alpha-https.crt").read_bytes() != bought
