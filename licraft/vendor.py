@@ -49,13 +49,16 @@ line 2: `sequence` is 'one'
 
 `sign_payload` creates a code from a JSON object. Both `make_code` and `sign_payload` reject options
 that no server can parse. They issue a `LicenseWarning`, but still create the code, if it has
-already expired or an option looks mistyped.
+already expired or an option looks mistyped. They know nothing about the codes in `replaces`, so
+with that argument, give all terms. `expires` is then required, even if it is None in `make_code`.
 
 A `Register` records each sale in a CSV file, and creates renewals and upgrades:
 
 >>> from licraft.vendor import Register
 >>> register = Register("sales.csv")
->>> sale = register.sell(key, "Acme", id="order-9", feature="cad", count=5, expires="2099-12-31")
+>>> terms = {"feature": "cad", "count": 5, "expires": "2099-12-31"}
+>>> pool_key = "O2onvM62pC1io6jQKm8Nc2UyFXcd4kOmOsBIoYtZ2ik"  # from the customer's license request
+>>> sale = register.sell(key, "Acme", id="order-9", pool_key=pool_key, **terms)
 >>> renewal = register.renew(key, "order-9", expires="365d")
 >>> renewal.customer, str(renewal.code.starts), renewal.code.replaces
 ('Acme', '2100-01-01', ('order-9',))
@@ -112,6 +115,8 @@ def _wrap_with_license_warnings[**Terms](make: Callable[Terms, str]) -> Callable
 
     @wraps(make)
     def made(*arguments: Terms.args, **terms: Terms.kwargs) -> str:
+        if terms.get("replaces") and "expires" not in terms:
+            raise LicenseError(codes.UNKNOWN_TERMS_ERROR)
         text = make(*arguments, **terms)
         code = read_code(text, ())
         for doubt in lint_license_code(code, datetime.now(UTC).date()):

@@ -22,6 +22,7 @@ from licraft.util.value_parsing import NAME_PATTERN
 SETTINGS_NAME = "service.json"
 GRACE_OPTION = "key_grace_days"
 """The option in a product's code that lets its keys work for some days after their last day."""
+DEFAULT_GRACE_DAYS = 3
 MAX_GRACE_DAYS = 30
 _CODE_SUFFIX = ".code"
 

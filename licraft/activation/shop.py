@@ -89,6 +89,11 @@ def create_token(store: Store) -> str:
     return token
 
 
+def has_token(store: Store) -> bool:
+    """Return whether the shop's routes are on."""
+    return bool(store.read_setting(_TOKEN_SETTING))
+
+
 def revoke_token(store: Store) -> None:
     """Turn the shop's routes off."""
     store.save_setting(_TOKEN_SETTING, "")

@@ -620,7 +620,8 @@ def _print_codes(codes: Sequence[CodeView]) -> None:
 @contextmanager
 def _explain_older_servers(text: str) -> Iterator[None]:
     """Add the remedy to the error with which an older server rejects a limit, price or model."""
-    from licraft.licensing.codes import LIMIT_FIELDS, read_codes_in
+    from licraft.licensing.codes import read_codes_in
+    from licraft.licensing.inheritance import LIMIT_FIELDS
     from licraft.licensing.license_models import MODEL_FIELDS, explain_local_code
     from licraft.licensing.prices import PRICE_FIELDS
 

@@ -13,7 +13,7 @@ import hashlib
 import json
 import re
 import secrets
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from datetime import UTC, date, datetime, timedelta
 from difflib import get_close_matches
@@ -23,10 +23,18 @@ from typing import Annotated, Any
 import msgspec
 from msgspec import Meta, Struct
 
-from licraft.core.licenses.license import OVERDRAFT, REPLACES, UNCOUNTED_SEATS, LicenseCode
+from licraft.core.licenses.license import REPLACES, UNCOUNTED_SEATS, LicenseCode
 from licraft.core.licenses.named_users import MAX_NAMED_USERS
 from licraft.core.prices import Price
 from licraft.errors import LicenseError
+from licraft.licensing.inheritance import (
+    LIMIT_FIELDS,
+    check_removals,
+    complete_replacement,
+    inherited_terms,
+    may_allow_less,
+    merge_terms,
+)
 from licraft.licensing.keys import VendorPrivateKey, VendorPublicKey
 from licraft.licensing.license_models import (
     MAX_REASSIGN_S,
@@ -36,7 +44,6 @@ from licraft.licensing.license_models import (
     check_model_fields,
     format_model,
     model_fields,
-    model_terms,
     normalize_machine,
     parse_trial_days,
 )
@@ -44,12 +51,12 @@ from licraft.licensing.lint import check_option_value
 from licraft.licensing.pasted_text import PREFIX, SIGNATURE_CHARS, long_dash, readings, split_codes
 from licraft.licensing.prices import (
     PRICE_FIELDS,
+    SEAT_OPTIONS,
     build_price,
     format_price,
     normalize_level,
     normalize_price,
     price_fields,
-    signed_count,
 )
 from licraft.licensing.quoting import character, one_line, shown
 from licraft.schema.fields import MAX_COUNT, RequestId
@@ -72,12 +79,15 @@ MIN_MAX_TTL_S = 30
 """With a shorter time to live, clients could not fail over in time."""
 MAX_MAX_TTL_S = 7 * 86_400
 MAX_GRACE_DAYS = 365
-LIMIT_FIELDS = ("max_ttl", "no_write_off", "grace_days")
-"""The signed fields that servers before 0.4 reject."""
 KEY_ID_SUFFIX = re.compile(r":key-[0-9a-f]{4}$")
 """Matches the suffix that is appended to the ID of a code when it is reissued with a new key."""
 RENEWAL_ID_SUFFIX = re.compile(r"(:[0-9]{4}-[0-9]{2}-[0-9]{2})?(:key-[0-9a-f]{4})?$")
 """Matches the expiration date that is appended to the ID of a renewal, and any key suffix."""
+UNKNOWN_TERMS_ERROR = (
+    "the terms of the replaced code are unknown, so the new code would never expire. To keep them, "
+    "use a sales register, or give --replaces the old code. Otherwise, repeat them all, including "
+    "`expires`"
+)
 
 Text = Annotated[str, Meta(min_length=1, max_length=128)]
 PoolName = Annotated[str, Meta(min_length=1, max_length=64)]
@@ -98,12 +108,6 @@ _MOVE_ID_SUFFIX = re.compile(r":moved-[0-9a-f]{6}$")
 _PARSE_CACHE_SIZE = 10_000
 _MAX_KEYS_IN_MESSAGE = 3
 _TEXT_FIELDS = ("vendor", "id", "feature", "version", "pool", "paid_with")
-_SEAT_OPTIONS = {
-    "share": "use `level` to let programs share units",
-    "share_limit": "use `level` to let programs share units",
-    OVERDRAFT: "put it in the code of the counted feature",
-}
-"""The options that a price code cannot have, with what to do instead."""
 _DURATION_PARSERS: dict[str, Callable[[object], float]] = {
     "max_ttl": lambda value: parse_duration(value, MIN_MAX_TTL_S, MAX_MAX_TTL_S),
     "reassign_after": lambda value: parse_duration(value, 0, MAX_REASSIGN_S),
@@ -159,7 +163,7 @@ class _CodePayload(Struct, forbid_unknown_fields=True, omit_defaults=True):
             return None
         if self.paid_with == self.feature:
             raise LicenseError(f"{shown(self.feature)} cannot be paid with itself")
-        for name, remedy in _SEAT_OPTIONS.items():
+        for name, remedy in SEAT_OPTIONS.items():
             if name in self.options:
                 raise LicenseError(
                     f"a price code has no seats, so it cannot have the option `{name}`: {remedy}"
@@ -197,6 +201,8 @@ class _LicenseCodeOrder(Struct, forbid_unknown_fields=True):
     reassign_after: str | int | None = None  # Seconds, or a duration such as "30d".
     machine: str | None = None
     trial_days: str | int | None = None  # Days, or a duration such as "2w".
+    any_pool: bool | None = None
+    without: list[str] | None = None
 
 
 class _OrderWithCustomer(_LicenseCodeOrder):
@@ -343,10 +349,32 @@ def sign_payload(key: VendorPrivateKey, payload: str | bytes) -> str:
 
     `feature` is required, and `count` unless `make_code` does without it. Dates are "YYYY-MM-DD".
     `expires` may also be a duration such as "30d", which means 30 whole days from `starts` or from
-    tomorrow. If `renews` holds an old code, the new code inherits any terms that are not given and,
-    for a pool, starts when the old one ends. Raises LicenseError.
+    tomorrow, or "never". It is required with `replaces`, because an ID has no terms to inherit.
+
+    If `renews` holds an old code, the new code inherits any terms that are not given or listed in
+    `without` and, for a pool, starts when the old one ends. Raises LicenseError.
     """
-    return sign_order(key, read_order(payload), datetime.now(UTC).date())
+    return sign_unrecorded(key, read_order(payload), datetime.now(UTC).date())
+
+
+def sign_unrecorded(
+    key: VendorPrivateKey, order: Mapping[str, Any], today: date, old: Sequence[LicenseCode] = ()
+) -> str:
+    """Sign an order without a sales register. It replaces the verified `old` codes too."""
+    ids = list(order.get("replaces") or ())
+    if ids and not order.get("renews") and order.get("expires") is None:
+        raise LicenseError(UNKNOWN_TERMS_ERROR)
+    if old and not order.get("renews"):
+        check_removals(old, order.get("without"))
+        order = complete_replacement(select_latest(old), order, today)
+    ids += (id for code in old for id in (code.id, *(code.replaces or ())))
+    return sign_order(key, {**order, "replaces": list(dict.fromkeys(ids))}, today)
+
+
+def select_latest(codes: Sequence[LicenseCode]) -> list[LicenseCode]:
+    """Return those of the `codes` that no other one replaces."""
+    replaced = {id for code in codes for id in code.replaces or () if id != code.id}
+    return [code for code in codes if code.id not in replaced] or list(codes)
 
 
 def read_order(payload: str | bytes, *, with_customer: bool = False) -> dict[str, Any]:
@@ -378,6 +406,12 @@ def sign_order(key: VendorPrivateKey, order: Mapping[str, Any], today: date) -> 
     )
     if old is None and (name := find_missing_term(fields)):
         raise LicenseError(f"the payload is wrong: Object missing required field `{name}`")
+    without = list(fields.pop("without", None) or ())
+    any_pool = fields.pop("any_pool", None)
+    check_removals([old] if old else [], without)
+    if str(fields["expires"]).strip().lower() == "never":
+        fields["expires"] = None
+        without.append("expires")
     for name in ("starts", "expires"):
         value = fields[name]
         if value is not None and not isinstance(value, date):
@@ -394,7 +428,9 @@ def sign_order(key: VendorPrivateKey, order: Mapping[str, Any], today: date) -> 
                 fields[name] = int(parse(value))
             except ValueError as error:
                 raise LicenseError(f"`{name}` is {shown(value)}; expected {error}") from None
-    return make_renewal(key, old, **fields) if old else make_code(key, **fields)
+    if old:
+        return make_renewal(key, old, **fields, without=without, any_pool=any_pool)
+    return make_code(key, **fields)
 
 
 def find_missing_term(terms: Mapping[str, Any]) -> str:
@@ -411,17 +447,17 @@ def find_missing_term(terms: Mapping[str, Any]) -> str:
 
 
 def read_code_to_renew(text: str, key: VendorPrivateKey) -> LicenseCode:
-    """Parse a license code that is to be renewed, and verify that `key` signed it.
+    """Parse a license code that is to be renewed or replaced, and verify that `key` signed it.
 
-    Raises LicenseError otherwise. The renewal inherits the old license code's terms, so without
+    Raises LicenseError otherwise. The new code inherits the old license code's terms, so without
     this check a customer could get forged terms signed.
     """
     old = read_code(text, [key.public])
     if not old.trusted:
         raise LicenseError(
-            f"the code {old.id} was not signed by this key, so its terms cannot be copied: "
-            f"specify all terms yourself, with --replaces {old.id}. If you have replaced your "
-            "key, run `licraft vendor reissue` first"
+            f"the code {old.id} was not signed by this key, so its terms cannot be copied. If "
+            "you have replaced your key, run `licraft vendor reissue` first. Otherwise, give all "
+            f"terms yourself, with --replaces {old.id} and without a register"
         )
     return old
 
@@ -431,21 +467,8 @@ def renewal_start_date(old: LicenseCode) -> date | None:
     return None if old.expires in (None, date.max) else old.expires + timedelta(days=1)
 
 
-def inherited_terms(old: LicenseCode) -> dict[str, Any]:
-    """Return the terms that a renewal or upgrade copies from the license code `old`.
-
-    The result holds all arguments of `make_code` except the ID and the dates.
-    """
-    names = ("vendor", "feature", "version", "pool", "pool_key", *LIMIT_FIELDS)
-    overdraft = {OVERDRAFT: str(old.overdraft)} if old.overdraft else {}
-    options = {**old.program_options, **overdraft}
-    price = {name: value for name, value in price_fields(old).items() if name in PRICE_FIELDS}
-    same = {name: getattr(old, name) for name in names}
-    return {**same, **price, **model_terms(old), "count": signed_count(old), "options": options}
-
-
 def make_renewal(key: VendorPrivateKey, old: LicenseCode, **terms: Any) -> str:
-    """Create the license code that renews `old`. `terms` are arguments of `make_code`.
+    """Create the license code that renews `old`. `terms` are the fields of an order.
 
     Terms that are None or empty are inherited from the old code. The new code replaces the old one,
     so their seats do not add up, and starts when the old one expires. Its ID is the old ID plus the
@@ -455,7 +478,8 @@ def make_renewal(key: VendorPrivateKey, old: LicenseCode, **terms: Any) -> str:
     which may still be valid. To state the complete list yourself, include `old.id` in `replaces`.
 
     A node-locked or trial code has no seats to add up, so its renewal is valid immediately. The
-    customer can then save it over the old code.
+    customer can then save it over the old code. One that may allow less waits for the old code to
+    expire, so that the customer keeps the terms that were paid for.
 
     Another `machine` moves a node-locked license. The new code then starts immediately, and expires
     with the old one unless `expires` is given.
@@ -467,7 +491,8 @@ def make_renewal(key: VendorPrivateKey, old: LicenseCode, **terms: Any) -> str:
             "license: create a new code"
         )
     machine = old.machine if machine is None else normalize_machine(machine)
-    if old.expires is not None and terms.get("expires") is None and machine == old.machine:
+    has_term = terms.get("expires") or "expires" in (terms.get("without") or ())
+    if old.expires is not None and not has_term and machine == old.machine:
         raise LicenseError(
             f"the old code expires on {old.expires}: specify when the new code expires"
         )
@@ -481,16 +506,9 @@ def make_renewal(key: VendorPrivateKey, old: LicenseCode, **terms: Any) -> str:
             f"price code with --replaces {old.id}"
         )
     kept = {**inherited_terms(old), "starts": renewal_start_date(old)}
-    if old.is_local and (terms.get("expires") or date.max) > (old.expires or date.max):
-        # Only the start of a first term holds. That of a renewal is covered by its predecessor.
-        kept["starts"] = None if old.replaces else old.starts
-    if terms.get("level") is not None and not terms["level"]:
-        kept["add_up"] = False
-    if terms.get("count") is not None:
-        kept["uncounted"] = False
-    elif terms.get("uncounted"):
-        kept["count"] = None
-        kept["options"].pop(OVERDRAFT, None)
+    is_extended = (terms.get("expires") or date.max) > (old.expires or date.max)
+    if old.is_local and is_extended and not may_allow_less(merge_terms(kept, terms), old):
+        kept["starts"] = old.starts
     id = ""
     stem = RENEWAL_ID_SUFFIX.sub("", old.id)
     if machine != old.machine:
@@ -500,14 +518,9 @@ def make_renewal(key: VendorPrivateKey, old: LicenseCode, **terms: Any) -> str:
     elif terms.get("expires"):
         id = f"{stem}:{terms['expires']}"
     kept["id"] = id if 0 < len(id) <= MAX_ID_CHARS else None
-    given = {
-        name: value
-        for name, value in terms.items()
-        if value or (name in (*LIMIT_FIELDS, *PRICE_FIELDS, *MODEL_FIELDS) and value is not None)
-    }
-    ids = list(given.pop("replaces", ()))
-    new = {**kept, **given}
-    overlaps = (new["starts"] or date.min) <= (old.expires or date.max)
+    new = merge_terms(kept, terms)
+    ids = list(new.pop("replaces", ()))
+    overlaps = (new.get("starts") or date.min) <= (old.expires or date.max)
     if overlaps and not old.is_local and old.id not in ids:
         ids += old.replaces or ()
     return make_code(key, **new, replaces=dict.fromkeys((old.id, *ids)))

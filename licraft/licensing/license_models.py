@@ -22,8 +22,8 @@ MODEL_FIELDS = ("uncounted", "named_users", "reassign_after", "machine", "trial_
 """The signed fields that select a license model other than floating seats."""
 MAX_TRIAL_DAYS = 365
 MAX_REASSIGN_S = 365 * 86_400
-
-_POOL_FIELDS = ("pool", "pool_key", "max_ttl", "no_write_off", "named_users", "uncounted")
+POOL_FIELDS = ("pool", "pool_key", "max_ttl", "no_write_off", "named_users", "uncounted")
+"""The signed fields that a local license cannot have."""
 
 
 def normalize_machine(machine: object) -> str:
@@ -78,7 +78,7 @@ def check_model_fields(payload: Mapping[str, Any]) -> None:
         raise LicenseError("a code cannot have both `uncounted` and `count`: leave one out")
     has_overdraft = OVERDRAFT in payload["options"]
     if used & {"machine", "trial_days"}:
-        for_pools = [name for name in _POOL_FIELDS if name in used]
+        for_pools = [name for name in POOL_FIELDS if name in used]
         if name := next(iter(for_pools), OVERDRAFT if has_overdraft else ""):
             raise LicenseError(
                 f"a {'trial' if 'trial_days' in used else 'node-locked'} code cannot have "

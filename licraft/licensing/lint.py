@@ -38,7 +38,7 @@ def lint_license_code(code: LicenseCode, today: date) -> Iterator[str]:
         who = "application" if code.is_local else "pool"
         yield f"the code expired on {code.expires}, so no {who} will accept it"
     if code.is_local:
-        yield from _lint_local_code(code)
+        yield from _lint_local_code(code, today)
     for id in code.replaces or ():
         if id == code.id:
             yield f"the code replaces {id}, which is its own id"
@@ -67,7 +67,9 @@ def lint_license_code(code: LicenseCode, today: date) -> Iterator[str]:
         yield "the option `share_limit` has no effect without `share`"
 
 
-def _lint_local_code(code: LicenseCode) -> Iterator[str]:
+def _lint_local_code(code: LicenseCode, today: date) -> Iterator[str]:
+    if code.replaces and code.starts and code.starts > today:
+        yield f"the code starts on {code.starts}: the customer needs the current code until then"
     if code.machine and (weakness := find_weakness(code.machine)):
         yield weakness
     for name in code.program_options:

@@ -15,6 +15,7 @@ from typing import Any
 
 from licraft.errors import LicenseError
 from licraft.licensing.codes import MAX_ID_CHARS, ORDER_FIELDS, find_missing_term, read_order
+from licraft.licensing.inheritance import LIMIT_FIELDS
 from licraft.licensing.lint import suggest_spelling
 from licraft.licensing.quoting import shown
 from licraft.licensing.spreadsheet import CsvSheet, normalize_heading, parse_possible_dates
@@ -26,7 +27,10 @@ _COLUMNS = {
 }
 """The field of an order for each heading."""
 _NOTE_COLUMNS = ("note", "notes", "comment", "comments", "remark", "remarks")
-_LIMITING_FIELDS = ("starts", "expires", "version", "pool_key", "machine", "options", "trial_days")
+_LIMITING_FIELDS = (
+    *("starts", "expires", "version", "pool", "pool_key", "machine", "options", "trial_days"),
+    *("named_users", "renews", "replaces", *LIMIT_FIELDS),
+)
 _MAPPING_ADVICE = "name the wanted columns with --column FIELD=HEADING"
 _MAX_NAMED_COLUMNS = 200
 _DATE_FIELDS = ("starts", "expires")
@@ -70,6 +74,8 @@ def read_order_table(
     """
     mapping = [(_find_field(field), normalize_heading(heading)) for field, heading in columns]
     fixed = {_find_field(field): value for field, value in defaults}
+    if len(fixed) < len(defaults):
+        raise LicenseError("two defaults are for the same field: remove one")
     sheet = _open_mapped_sheet(data, mapping) if mapping else _open_sheet(data)
     if sheet.is_encoding_guessed:
         warn('it is read as Windows-1252: if names look wrong, save it as "CSV UTF-8"')
@@ -83,7 +89,7 @@ def read_order_table(
     if rows and _TOTALS_ROW.fullmatch(" ".join(rows[max(rows)]).strip()):
         warn(f"line {rows.popitem()[0]} is skipped as a row of totals")
     if fields is None:
-        _warn_of_unmapped_terms(sheet.headings, mapping, skipped, warn)
+        _reject_unmapped_terms(sheet.headings, mapping, skipped)
         fields = list(dict.fromkeys(field for field, _ in mapping))
         rows = {line: _select_cells(sheet.headings, mapping, cells) for line, cells in rows.items()}
     dates = [
@@ -130,16 +136,17 @@ def _find_field(name: str) -> str:
     )
 
 
-def _warn_of_unmapped_terms(
-    headings: Sequence[str],
-    mapping: Sequence[tuple[str, str]],
-    skipped: Collection[str],
-    warn: Callable[[str], None],
+def _reject_unmapped_terms(
+    headings: Sequence[str], mapping: Sequence[tuple[str, str]], skipped: Collection[str]
 ) -> None:
     used = {name for pair in mapping for name in pair}
     for heading in headings:
-        if heading in _LIMITING_FIELDS and heading not in used and heading not in skipped:
-            warn(f"the column `{heading}` is ignored, because no --column names it")
+        field = _COLUMNS.get(heading.replace("-", "_"))
+        if field in _LIMITING_FIELDS and not used & {field, heading} and heading not in skipped:
+            raise LicenseError(
+                f"no --column names the column `{heading}`, so the codes would not have its limit: "
+                f"add --column {field}={heading}, or skip it with --ignore-column {heading}"
+            )
 
 
 def _select_cells(
@@ -210,7 +217,7 @@ def _parse_row(
             order[field] = _parse_cell(field, re.sub(r'^="(.+)"$', r"\1", cell), date_order)
         except ValueError as error:
             raise LicenseError(f"`{field}` is {shown(cell)}; expected {error}") from None
-    if "renews" not in order:
+    if not order.keys() & {"renews", "replaces"}:
         if "paid_with" not in order and (names := sorted(order.keys() & {"order", "price"})):
             raise LicenseError(
                 f"`{names[0]}` is a term of a price code, and needs `paid_with`: if the column "
@@ -231,7 +238,7 @@ def _parse_cell(field: str, cell: str, date_order: str) -> object:
             if number := re.fullmatch(r"\+?([0-9]{1,12})([.,]00?)?", cell):
                 return int(number[1])
             raise ValueError("a whole number without separators")
-        case "uncounted" | "no_write_off" | "add_up":
+        case "uncounted" | "no_write_off" | "add_up" | "any_pool":
             if cell.lower() in _FLAGS:
                 return _FLAGS[cell.lower()]
             raise ValueError("yes or no")
@@ -239,7 +246,7 @@ def _parse_cell(field: str, cell: str, date_order: str) -> object:
             return _normalize_date(cell, date_order)
         case "customer":  # Joiners and direction marks are invisible, but not printable.
             return re.sub("[\u200b-\u200f]", "", cell)
-        case "replaces":
+        case "replaces" | "without":
             return re.findall(r"[^\s,;]+", cell)
         case "options":
             return _parse_options(cell)

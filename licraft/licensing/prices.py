@@ -12,7 +12,7 @@ from typing import Any
 from msgspec.structs import asdict
 
 from licraft.core.counting.price_schedules import PriceCodes
-from licraft.core.licenses.license import LicenseCode
+from licraft.core.licenses.license import OVERDRAFT, LicenseCode
 from licraft.core.prices import Price, PriceSteps
 from licraft.errors import LicenseError
 from licraft.licensing.lint import SHARE_ATTRIBUTES, suggest_spelling
@@ -22,6 +22,12 @@ from licraft.schema.licenses import CodeView
 
 PRICE_FIELDS = ("paid_with", "price", "level", "add_up", "order")
 """The signed fields of a price code. Servers before state version 4 reject each of them."""
+SEAT_OPTIONS = {
+    "share": "use `level` to let programs share units",
+    "share_limit": "use `level` to let programs share units",
+    OVERDRAFT: "put it in the code of the counted feature",
+}
+"""The options that a price code cannot have, with what to do instead."""
 MAX_STEPS = 200
 
 _MAX_LISTED = 3

@@ -29,10 +29,10 @@ from licraft.licensing.codes import (
     MAX_ID_CHARS,
     MAX_OPTION_CHARS,
     RENEWAL_ID_SUFFIX,
-    inherited_terms,
     read_code,
     read_code_to_renew,
     renewal_start_date,
+    select_latest,
     sign_order,
     vendor_of,
 )
@@ -40,6 +40,13 @@ from licraft.licensing.customer_names import (
     make_customer_key,
     validate_customer_name,
     validate_email,
+)
+from licraft.licensing.inheritance import (
+    OPTION_PREFIX,
+    check_removals,
+    complete_replacement,
+    inherited_terms,
+    require_binding,
 )
 from licraft.licensing.keys import VendorPrivateKey, VendorPublicKey
 from licraft.licensing.license_checks import find_mixed_named_users
@@ -55,7 +62,12 @@ from licraft.licensing.price_checks import (
 )
 from licraft.licensing.prices import format_price, signed_count
 from licraft.licensing.quoting import first_of, shown
-from licraft.licensing.renewal_orders import has_terms, read_last_day
+from licraft.licensing.repeated_orders import (
+    extract_comparable_terms,
+    has_terms,
+    is_result_of,
+    read_last_day,
+)
 from licraft.licensing.replacement_lists import (
     READABLE_IDS_CHARS,
     SHORT_ID_CHARS,
@@ -117,8 +129,6 @@ class SalesHistory:
         self._successors: dict[str, list[Sale]] = {}
         self._by_customer: dict[str, list[Sale]] = {}
         self._by_likeness: dict[tuple[object, ...], list[Sale]] = {}
-        self._bound_codes: dict[str, LicenseCode] = {}
-        """Each customer's latest code with a pool key, or else one with a machine."""
         self._named_user_features: set[str] = set()
         self._failed_lookups = 0
 
@@ -137,8 +147,6 @@ class SalesHistory:
         self._by_customer.setdefault(customer, []).append(sale)
         self._mix_ups.add_sale(self._by_customer[customer][0].customer, sale.code)
         self._by_likeness.setdefault(_likeness(sale), []).append(sale)
-        if sale.code.pool_key or (sale.code.machine and customer not in self._bound_codes):
-            self._bound_codes[customer] = sale.code
         if sale.code.named_users:
             self._named_user_features.add(sale.code.feature)
         for old in sale.code.replaces or ():
@@ -255,8 +263,6 @@ class SalesHistory:
         """Yield warnings about a sale that only the customer's other sales reveal."""
         yield from self._review_replacement(sale, intended)
         yield from self._review_named_users(sale)
-        if intended is not None:
-            yield from self._review_binding(sale)
         if (price := sale.code.price) is None:
             return
         # The units may have been sold outside the register, so their absence is only a warning.
@@ -271,21 +277,6 @@ class SalesHistory:
         known = check_for_any_pool(find_price_warnings, others, self.today)
         found = check_for_any_pool(find_price_warnings, codes, self.today)
         yield from (line for line in found if line not in known)
-
-    def _review_binding(self, sale: Sale) -> Iterator[str]:
-        """Yield a warning if a code works in every pool, unlike another code of its customer."""
-        bound = self._bound_codes.get(make_customer_key(sale.customer))
-        if bound is None or sale.code.is_local or sale.code.pool_key:
-            return
-        if any(code.pool_key for code in self._find_directly_replaced_codes(sale)):
-            return  # This is reported as a widened term.
-        target = f"the pool key {bound.pool_key}" if bound.pool_key else "a machine"
-        yield (
-            f"the code is not bound to a pool key, although {bound.id} for {sale.customer} is "
-            f"bound to {target}. It works in other pools too, and in no application that checks "
-            f"your vendor key: to bind it, sell it again with --replaces {sale.code.id} and "
-            f"--pool-key{'' if bound.pool_key else ' or --machine'}"
-        )
 
     def _review_named_users(self, sale: Sale) -> Iterator[str]:
         """Yield the reason if a pool would refuse the code of a sale beside the customer's others.
@@ -370,7 +361,7 @@ class SalesHistory:
         """Issue the license code for an order, or return the earlier sale for a repeated order.
 
         `order` has the fields of `sign_order` plus `customer`, `email` and `pool_history`; its
-        `renews` field may be the ID of an earlier code instead of that code's text. `default_id` is
+        `renews` and `replaces` may hold the ID or the text of an earlier code. `default_id` is
         used if the order has no ID. A renewal until a date continues from the latest replacement of
         the code that it names, unless that covers the date.
         """
@@ -379,14 +370,15 @@ class SalesHistory:
         email = validate_email(terms.pop("email")) if "email" in terms else None
         history = validate_history(terms.pop("pool_history", []))
         ids = terms.pop(REPLACES, ())
-        old = [self.get_sale(id) for id in dict.fromkeys([ids] if isinstance(ids, str) else ids)]
+        ids = [ids] if isinstance(ids, str) else ids
+        old = list(dict.fromkeys(self._find_earlier_sale(key, id, customer) for id in ids))
         if REPLACES in terms.get("options", ()):
             raise LicenseError(
                 f"`{REPLACES}` cannot be set as an option here: pass the ids with --replaces"
             )
         before = None
         if "renews" in terms:
-            renewed = self._find_sale_to_renew(key, terms["renews"], customer)
+            renewed = self._find_earlier_sale(key, terms["renews"], customer)
             if not old:
                 renewed, before = self._follow_renewals(key, renewed, terms)
             old.insert(0, renewed)
@@ -394,6 +386,11 @@ class SalesHistory:
         if before:
             made = before.code
             customer = customer or before.customer
+        elif old and "renews" not in terms:
+            codes = select_latest([read_code_to_renew(each.code.code, key) for each in old])
+            check_removals(codes, terms.get("without"))
+            complete = complete_replacement(codes, terms, self.today)
+            made = self._sign_replacement(key, complete, old, default_id)
         else:
             made = self._sign_replacement(key, terms, old, default_id)
         sale = Sale(_resolve_customer(made, customer, old), made)
@@ -406,7 +403,8 @@ class SalesHistory:
                 self._warn_of_repeated_renewal(old[0], before)
             return self._record_sale(before, email)
         for each in old:
-            self._reject_second_replacement(each, made)
+            self._reject_second_replacement(each, made, OVERDRAFT in terms.get("options", ()))
+        require_binding(made, select_latest([each.code for each in old]), terms.get("any_pool"))
         self._reject_price_chain(sale)
         self._reject_unnamed_codes(sale)
         if "id" in terms:
@@ -514,6 +512,12 @@ class SalesHistory:
             return latest
         return self.sell(key, {"renews": self.key_of(latest.code), "machine": machine})
 
+    def list_predecessors(self, sale: Sale) -> list[LicenseCode]:
+        """Return the codes that a sale replaces, directly or not."""
+        return [
+            each.code for each in _walk_replacement_chain([sale], self._find_replaced_sales)[1:]
+        ]
+
     def count_machines(self, sale: Sale) -> int:
         """Return on how many machines a code and its unexpired predecessors work."""
         chain = _walk_replacement_chain([sale], self._find_replaced_sales)
@@ -555,6 +559,7 @@ class SalesHistory:
             **inherited_terms(old),
             "starts": self._find_upgrade_start_date(old),
             "expires": old.expires,
+            "without": ["starts", *([OPTION_PREFIX + OVERDRAFT] if old.overdraft else [])],
             REPLACES: id,
         }
         repriced = {} if price is None else {"price": price}
@@ -630,8 +635,6 @@ class SalesHistory:
         )
         if code.vendor == signer:
             terms["vendor"] = None
-        if code.replaces is None:  # The option had no effect in such a code.
-            terms["options"].pop(OVERDRAFT, None)
         older = [each for each in self._find_legacy_peers(sale) if _is_newer_version(sale, each)]
         earlier = _walk_replacement_chain([sale, *older], self._find_replaced_sales)
         twins = [twin for each in earlier if (twin := reissued.get(self.key_of(each.code)))]
@@ -689,14 +692,14 @@ class SalesHistory:
             )
         return self._by_id[id]
 
-    def _find_sale_to_renew(self, key: VendorPrivateKey, renews: str, customer: str | None) -> Sale:
-        """Look up the sale to renew, by the ID or the full text of its license code.
+    def _find_earlier_sale(self, key: VendorPrivateKey, name: str, customer: str | None) -> Sale:
+        """Look up the sale to renew or replace, by the ID or the full text of its license code.
 
         A code given as text is first added to the sales history if it is not there yet.
         """
-        if renews in self._by_id or f"{PREFIX}." not in renews:
-            return self.get_sale(renews)
-        code = read_code_to_renew(renews, key)
+        if name in self._by_id or f"{PREFIX}." not in name:
+            return self.get_sale(name)
+        code = read_code_to_renew(name, key)
         known = self._by_id.get(self.key_of(code))
         return self.record_external_code(
             known.customer if known else _resolve_customer(code, customer, []), code
@@ -750,20 +753,14 @@ class SalesHistory:
         def is_same_order(other: Sale) -> bool:
             code = other.code
             ids = other.code.replaces or ()
-            if _likeness(other) != _likeness(sale):
-                return False
             if bool(old) != bool(ids) or any(each.code.id not in ids for each in old):
+                return False
+            if make_customer_key(other.customer) != make_customer_key(sale.customer):
                 return False
             # A duration such as `30d` is relative to the date of the original order.
             sold = self._sale_dates[self.key_of(code)]
             days = {self.today, *(day for day in sold if day <= self.today)}
-            order = {**terms, "id": code.id, REPLACES: ids}
-            if "renews" in terms and code.starts == renewal_start_date(old[0].code):
-                order.setdefault("starts", code.starts)  # Before 0.5, local renewals had it too.
-            again = [_sign_and_parse_license_code(key, order, day) for day in days]
-            return read_code(code.code, [key.public]).trusted and _extract_comparable_terms(
-                code
-            ) in map(_extract_comparable_terms, again)
+            return any(is_result_of(code, key, terms, day) for day in days)
 
         if known := self._by_id.get(self.key_of(sale.code)):
             if is_same_order(known):
@@ -781,7 +778,9 @@ class SalesHistory:
             )
         return None
 
-    def _reject_second_replacement(self, old: Sale, code: LicenseCode) -> None:
+    def _reject_second_replacement(
+        self, old: Sale, code: LicenseCode, names_overdraft: bool
+    ) -> None:
         """Raise LicenseError if a new license code replaces a code that was already replaced.
 
         The customer would otherwise get the seats of both replacements. The exception is a pair of
@@ -801,6 +800,11 @@ class SalesHistory:
             raise LicenseError(
                 f"{old.code.id} has already been replaced, and a second replacement would "
                 f"{effect}: specify {' or '.join(ids[:5])} instead"
+            )
+        if code.overdraft and not names_overdraft and any(each.code.overdraft for each in others):
+            raise LicenseError(
+                f"both parts of {old.code.id} would have its overdraft: give this part its own, or "
+                f"`without` {OPTION_PREFIX}{OVERDRAFT}"
             )
 
     def _reject_unnamed_codes(self, sale: Sale) -> None:
@@ -885,14 +889,6 @@ def _sign_and_parse_license_code(
     return read_code(sign_order(key, order, today), [key.public])
 
 
-def _extract_comparable_terms(code: LicenseCode) -> LicenseCode:
-    """Return a copy of a license code without its text, for comparing its terms.
-
-    The text cannot be compared, because other signers may encode the same fields differently.
-    """
-    return replace(code, code="", signer="", distribution=None, threshold=None)
-
-
 def _likeness(sale: Sale) -> tuple[object, ...]:
     """Return what a repeated order shares with the first one, and is cheap to compare."""
     code = sale.code
@@ -949,12 +945,7 @@ def _resolve_customer(code: LicenseCode, given_name: str | None, old: Iterable[S
             fault = f"was sold to {sale.customer}, not to {customer}"
         elif sale.code.is_local != code.is_local and not given_name:
             fault = "would stay valid in addition to the new code: name the customer to confirm it"
-        elif sale.code.pool_key and not code.pool_key and not given_name:
-            fault = (
-                "is bound to a pool, and the new code would be valid in every pool: pass "
-                "--pool-key, or name the customer to confirm it"
-            )
-        elif sale.code.pool_key not in (None, code.pool_key) and not given_name:
+        elif code.pool_key and sale.code.pool_key not in (None, code.pool_key) and not given_name:
             fault = f"is bound to another pool of {sale.customer}: name the customer to confirm it"
         if fault:
             raise LicenseError(f"{sale.code.id} {fault}")
@@ -970,8 +961,8 @@ def _reject_id_conflict(existing: Sale, sale: Sale) -> None:
 
     The error message lists the differences between the two sales.
     """
-    ours = _extract_comparable_terms(existing.code)
-    theirs = _extract_comparable_terms(sale.code)
+    ours = extract_comparable_terms(existing.code)
+    theirs = extract_comparable_terms(sale.code)
     pairs = {f.name: (getattr(ours, f.name), getattr(theirs, f.name)) for f in fields(ours)}
     pairs["price"] = format_price(ours) or None, format_price(theirs) or None
     del pairs["is_uncounted"]

@@ -55,8 +55,9 @@ class Register:
     Methods return a new license code only after it has been written to the file. Any method may
     raise LicenseError.
 
-    A crash does not corrupt the file. Replacing a code issues a LicenseWarning if you omit a term
-    and thereby widen it.
+    A crash does not corrupt the file. A code that renews or replaces another inherits each term
+    that you do not give, unless you list it in `without`, as in `["version", "option:edition"]`.
+    To remove the last day, give `expires="never"`.
     """
 
     def __init__(self, path: str | Path) -> None:
@@ -66,7 +67,8 @@ class Register:
         """Create a license code for a customer, and record the sale.
 
         `terms` are arguments of `make_code`, the customer's `email`, and `pool_history` from the
-        customer's license request. Repeating an order with the same `id` returns the same code.
+        customer's license request. A first sale for a pool needs `pool_key`, or `any_pool=True`.
+        Repeating an order with the same `id` returns the same code.
         """
         return self._record_new_sales(
             lambda sales: [sales.sell(key, {**terms, "customer": customer})], terms
@@ -139,6 +141,8 @@ class Register:
     ) -> list[Sale]:
         with update_register(self.path, _issue_license_warning) as sales:
             made = sell(sales)
+        if intended and ("without" in intended or "any_pool" in intended):
+            intended = None  # The caller has asked for wider terms.
         for sale in made:
             review = sales.review_sale(sale, intended)
             for warning in (*lint_license_code(sale.code, sales.today), *review):

@@ -1,7 +1,6 @@
 """Finds the terms in which a license code grants more than the codes that it replaces.
 
-A term that is left out of a replacement is unlimited, and a code cannot be revoked. Vendors should
-therefore see every widened term before they send the code.
+A code cannot be revoked, so vendors should see every widened term before they send it.
 """
 
 import math

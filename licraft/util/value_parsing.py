@@ -115,7 +115,7 @@ def parse_end_date(value: object, first: date | None, today: date) -> date:
         return parse_date(value)
     except ValueError as error:
         if str(value).strip().lower() in _NO_EXPIRY_WORDS:
-            raise ValueError("YYYY-MM-DD: leave it out for a license that never expires") from None
+            raise ValueError("YYYY-MM-DD, or `never` for a license without an end") from None
         days = (
             _duration_to_seconds(value) / 86400 if str(value).strip()[-1:].isalpha() else math.nan
         )

@@ -135,8 +135,9 @@ def write_register(folder):
     key = write_keys(folder, passphrase=PASSPHRASE)
     register = Register(folder / "sales.csv")
     terms = {"version": "2027", "options": {"site": "north"}, "pool": "acme"}
-    register.sell(key, "Acme", id="order-1", feature="cad", count=10, **terms)
-    register.sell(key, "Müller, Inc.", id="order-2", feature="sim", count=5, expires="2997-12-31")
+    register.sell(key, "Acme", id="order-1", feature="cad", count=10, any_pool=True, **terms)
+    terms = {"expires": "2997-12-31", "any_pool": True}
+    register.sell(key, "Müller, Inc.", id="order-2", feature="sim", count=5, **terms)
     register.renew(key, "order-2", "2998-12-31", id="order-3")
     register.upgrade(key, "order-1", "2028", count=4)
     code = make_code(key, id="order-4", feature="cam", count=2)

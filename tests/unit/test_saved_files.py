@@ -55,7 +55,7 @@ def signed(path: Path) -> list[tuple[str, int]]:
     """The codes that `licraft vendor sign` makes of a file."""
     key = path.with_name("vendor.key")
     key.write_text(private_text(KEY))
-    done = CliRunner().invoke(cli, ["vendor", "sign", str(path), "--key", str(key)])
+    done = CliRunner().invoke(cli, ["vendor", "sign", "--any-pool", str(path), "--key", str(key)])
     assert done.exit_code == 0, done.stderr
     codes = [read_code(line, ()) for line in done.stdout.splitlines()]
     return [(code.feature, code.count) for code in codes]
@@ -250,7 +250,7 @@ def test_invalid_order_is_refused_with_line_and_cause(tmp_path, order, said):
     path.write_text(f'{{"feature": "sim", "count": 1}}\n{order}\n')
     key = tmp_path / "vendor.key"
     key.write_text(private_text(KEY))
-    done = CliRunner().invoke(cli, ["vendor", "sign", str(path), "--key", str(key)])
+    done = CliRunner().invoke(cli, ["vendor", "sign", "--any-pool", str(path), "--key", str(key)])
     assert (done.exit_code, done.stdout) == (2, "")
     assert done.stderr.startswith(f"licraft: {path}: line 2: ")
     assert said in done.stderr

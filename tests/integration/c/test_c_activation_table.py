@@ -621,7 +621,7 @@ def test_python_and_c_share_the_state_of_an_activation(customer, monkeypatch):
     for order, (first, second) in enumerate(
         [(customer.run, run_python), (run_python, customer.run)], 2
     ):
-        customer.vendor.run("cancel 1")
+        customer.vendor.run("cancel 1 --yes")
         assert "canceled" in first(version="2")
         customer.service = "down"
         assert "canceled" in second()

@@ -295,7 +295,7 @@ def test_a_stopped_service_is_explained_and_loses_no_sale(vendor, service, shop)
 
 
 def test_the_shop_api_works_through_nginx_with_only_the_newest_token(vendor, shop):
-    old, new = (vendor.run("token").stdout.strip() for _ in range(2))
+    old, new = (vendor.run("token --yes").stdout.strip() for _ in range(2))
 
     def sell(token):
         return post(vendor.url, "/v1/orders", '{"order": 1}', {"Authorization": f"Bearer {token}"})

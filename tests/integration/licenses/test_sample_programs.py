@@ -85,7 +85,7 @@ def test_the_samples_run_under_each_license_model_in_turn(samples):
     install("floating", "--feature cad --count 1")
     assert set(samples.run()) == {f"license: pool\n{WORK}"}
 
-    install("named", "--feature cad --named-users 1 --replaces floating")
+    install("named", "--feature cad --named-users 1 --uncounted --replaces floating")
     assert set(samples.run()) == {f"license: pool\n{WORK}"}
     for output in samples.run(status=1, USER="bob", LOGNAME="bob"):
         assert "named user" in output

@@ -151,7 +151,7 @@ def test_a_file_whose_number_was_used_up_is_installed_with_the_suggested_command
     assert installed_ids(pool) == {"a", "b"}
 
 
-SIGN = "vendor sign orders.csv --out sold --key vendor/vendor.key --register sales.csv"
+SIGN = "vendor sign orders.csv --out sold --key vendor/vendor.key --register sales.csv --any-pool"
 
 
 def test_a_row_that_was_cut_off_signs_nothing(pool):

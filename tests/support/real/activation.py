@@ -29,7 +29,9 @@ class ActivationVendor:
         return done
 
     def init(self, options="--feature cad", status=0):
+        """Set up a product whose keys end with their last day, unless `options` say otherwise."""
         key = self.directory.with_name("vendor.key")
+        options += "" if "--grace-days" in options else " --grace-days 0"
         return self.run(f"init --key {key} --url {self.url} {options}", status)
 
     def sell(self, words):

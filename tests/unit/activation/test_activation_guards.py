@@ -3,6 +3,7 @@
 import asyncio
 import shutil
 import sqlite3
+import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
@@ -15,18 +16,74 @@ from licraft.activation import web
 from licraft.activation.directory import ServiceDirectory
 from licraft.activation.service import ActivationService
 from licraft.activation.store import Store
+from licraft.cli.common.terminal.errors import DENIED
 from licraft.errors import TextError
 from licraft.offline.base32_groups import encode_groups, find_group_candidates, find_valid_runs
 
 TERMS = "--version 1 --period 7d --grace-days 2 --option edition=pro"
 
 
-def test_init_names_what_it_creates_and_drops(tmp_path):
+def init(shop, words="", status=0, key="vendor.key"):
+    """Run `init` for cad with no other defaults than its own, and return the product's terms."""
+    key = shop.directory.parent / key
+    said = shop.run(f"init --key {key} --url {shop.url} --feature cad {words}", status).stderr
+    code = ServiceDirectory(shop.directory).read_product("cad")
+    return (code.version, code.expires, code.program_options), said
+
+
+def test_a_new_product_has_three_grace_days_and_a_stored_one_keeps_its_own(tmp_path):
     shop = Shop(tmp_path)
-    assert "created a new service" in shop.init(f"--feature cad {TERMS}").stderr
-    assert shop.init(f"--feature cad {TERMS}").stderr == ""
-    assert f"lose {TERMS}." in shop.init().stderr
-    assert "now have --version 2" in shop.init("--feature cad --version 2").stderr
+    assert "created a new service" in init(shop)[1]
+    key = shop.sell(f"1 --expires {day(5)}")
+    for days, works in ((8, True), (9, False)):
+        shop.ahead_s = days * DAY_S
+        assert isinstance(shop.activate(key, "a"), str) != works
+    init(shop, "--grace-days 0")
+    assert init(shop)[0][2] == {"share": "host", "offline": "30d"}
+
+
+def test_a_repeated_init_changes_only_what_it_names(tmp_path):
+    shop = Shop(tmp_path)
+    (version, expires, options), _ = init(shop, f"{TERMS} --expires 5y")
+    assert init(shop) == ((version, expires, options), "")
+    terms, said = init(shop, "--version 2 --grace-days 4 --option solver=fast")
+    assert terms == ("2", expires, options | {"key_grace_days": "4", "solver": "fast"})
+    assert "now have --feature cad --version 2" in said
+    terms, _ = init(shop, "--without version --without option:solver --grace-days 2")
+    assert terms == (None, expires, options)
+    assert "is given twice" in init(shop, "--option a=1 --option a=2", 2)[1]
+
+
+@pytest.mark.parametrize(
+    ("words", "key", "reason"),
+    [
+        ("--version 0.9", "vendor.key", "name a new --product"),
+        ("--option edition=basic", "vendor.key", "name a new --product"),
+        ("", "other/vendor.key", f"would now sign --feature cad {TERMS}."),
+    ],
+)
+def test_init_asks_before_sold_keys_may_stop_working(tmp_path, words, key, reason):
+    shop = Shop(tmp_path)
+    Shop(tmp_path / "other")
+    init(shop, TERMS)
+    file = shop.directory / "cad.code"
+    before = file.read_text()
+    assert reason in init(shop, words, DENIED, key)[1]
+    assert file.read_text() == before
+    assert init(shop, f"{words} --yes", key=key)[0][2]["offline"] == "7d"
+    assert file.read_text() != before
+
+
+@pytest.mark.gate
+@pytest.mark.parametrize("words", ["token", "sell 2", "replace 1", "list 1"])
+def test_a_redirected_secret_is_private(shop, tmp_path, words):
+    shop.sell("1")
+    file = tmp_path / "secret"
+    command = [sys.executable, "-m", "licraft", "vendor", "activation", *words.split()]
+    with file.open("w") as output:
+        file.chmod(0o644)
+        subprocess.run([*command, "--dir", shop.directory], stdout=output, check=True)
+    assert (bool(file.read_text()), file.stat().st_mode & 0o777) == (True, 0o600)
 
 
 def test_renewed_codes_keep_their_terms_unless_another_key_signed_them(shop, tmp_path):

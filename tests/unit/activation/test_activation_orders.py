@@ -9,6 +9,8 @@ from contextlib import closing
 import pytest
 from support.real.activation_routes import DAY_S, day
 
+from licraft.cli.common.terminal.errors import DENIED
+
 
 def summarize(sale):
     return sale["product"], sale["machines"], sale["expires"], sale["canceled"]
@@ -36,7 +38,11 @@ def test_the_vendor_can_shorten_a_key_and_always_cancel_it(shop):
     key = shop.sell("first")
     shop.sell(f"second --renews first --expires {day(3)}")
     assert shop.show("first")["expires"] == str(day(3))
-    assert "also ends first. `refund`" in shop.run("cancel second").stderr
+    for order, other in (("second", "first"), ("first", "second")):
+        assert f"with the paid time of {other}." in shop.run(f"cancel {order}", DENIED).stderr
+    assert not shop.show("first")["canceled"]
+    shop.run("cancel second --yes")
+    assert shop.show("first")["canceled"]
     shop.sell("third --renews first")
     assert shop.run(f"cancel {key}").stdout == "the key of first is canceled\n"
     assert shop.show("first")["canceled"]
@@ -48,9 +54,10 @@ def test_the_shop_api_needs_the_current_token(shop):
         return shop.request("/v1/orders", b'{"order": 1}', authorization=header).status
 
     assert b"activation token" in shop.request("/v1/orders").body
-    old, new = (shop.run("token").stdout.strip() for _ in range(2))
+    old, new = (shop.run("token --yes").stdout.strip() for _ in range(2))
     assert [post(each) for each in ("", "Bearer ", f"Bearer {old}", new)] == [401] * 4
     assert shop.list_hosts() == {}
+    assert shop.run("token", DENIED).stdout == ""
     assert post(f"bearer {new}") == 200
     assert new.encode() not in b"".join(path.read_bytes() for path in shop.directory.iterdir())
     shop.run("token --revoke")

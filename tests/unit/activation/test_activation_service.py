@@ -152,13 +152,13 @@ def test_a_restored_backup_locks_nobody_out(shop, tmp_path):
 
 
 def test_a_new_code_reaches_the_machines_and_an_ending_one_is_announced(shop):
-    shop.init("--feature cad --expires 10d --version 1")
+    shop.init("--feature cad --expires 10d --version 1 --yes")
     assert "all keys of cad stop working" in shop.run("sell 1").stderr
     ticket = shop.activate(shop.sell("1"), "a")
     assert ticket.until - ticket.taken <= 11 * DAY_S
     shop.ahead_s = 12 * DAY_S
     assert shop.renew(ticket).startswith("internal")
-    shop.init("--feature cad --version 2 --period 7d")
+    shop.init("--feature cad --version 2 --period 7d --expires 2y")
     new = shop.renew(ticket)
     assert (new.version, new.until - new.taken, shop.run("list").stderr) == ("2", 7 * DAY_S, "")
 
@@ -200,9 +200,3 @@ def test_a_bad_request_gets_a_clear_error(shop, body):
     for path in ("/v1/activations", "/v1/offline/a/renewal", "/v1/offline/a/return", "/"):
         assert shop.request(path, body).status == 400
     assert shop.request("/v1/pool", body).status == 404
-
-
-def test_init_warns_of_another_vendor_key(shop, tmp_path):
-    Shop(tmp_path / "other")
-    done = shop.run(f"init --feature cad --key {tmp_path / 'other/vendor.key'}")
-    assert "another vendor key" in done.stderr

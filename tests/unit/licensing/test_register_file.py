@@ -18,7 +18,13 @@ from licraft.licensing.keys import write_keys
 from licraft.licensing.spreadsheet import CsvSheet, make_empty_sheet, parse_possible_dates
 from licraft.vendor import LicenseError, LicenseWarning, Register
 
-CAD = {"feature": "cad", "count": 5, "version": "2027.10", "expires": "2099-02-01"}
+CAD = {
+    "feature": "cad",
+    "count": 5,
+    "version": "2027.10",
+    "expires": "2099-02-01",
+    "any_pool": True,
+}
 pytestmark = pytest.mark.filterwarnings("error::licraft.vendor.LicenseWarning")
 
 

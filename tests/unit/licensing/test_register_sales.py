@@ -15,6 +15,7 @@ from licraft.licensing.sales import Sale, SalesHistory
 KEY = generate()
 TODAY = date(2030, 6, 1)
 ORDER = {"customer": "Acme", "id": "o-1", "feature": "cad", "count": 10, "version": "2027"}
+ORDER["any_pool"] = True
 YEAR = {**ORDER, "expires": "2030-12-31"}
 
 
@@ -268,14 +269,16 @@ def test_no_choice_of_a_customers_codes_has_more_seats_than_were_sold(seed):
 
 @pytest.mark.parametrize("days", [0, 40])
 def test_a_code_that_outlasts_its_replacement_is_reissued_for_the_time_after_it(days):
-    temporary = {"id": "more", "feature": "cad", "count": 20, "expires": "30d", "replaces": ["o-1"]}
+    temporary = {"id": "more", "count": 20, "expires": "30d", "replaces": ["o-1"]}
     sales, key, warnings = later(sold(ORDER, temporary), days), generate(), []
     current, day = sales.reissue(key, [KEY.public], warnings.append), TODAY + timedelta(90)
     assert (seats(day, *current), seats(day, *sales.list_sales()), warnings) == (10, 10, [])
     assert (current[-1].code.starts, current[-1].code.expires) == (TODAY + timedelta(31), None)
     replaced = current[0].code.id if days == 0 else "more"
     with pytest.raises(LicenseError, match="has already been replaced"):
-        later(sales).sell(key, {**temporary, "id": "again", "replaces": [replaced]})
+        later(sales).sell(
+            key if days == 0 else KEY, {**temporary, "id": "again", "replaces": [replaced]}
+        )
 
 
 def test_a_trial_does_not_start_again_after_the_license_that_replaced_it():

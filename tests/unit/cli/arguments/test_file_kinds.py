@@ -35,7 +35,7 @@ K = FileKind
 SECRET = "5ec2e7" * 10 + "abcd"
 LICENSES = (K.LICENSE_FILE, K.LICENSE_CODES, K.LOCAL_LICENSE)
 WITH_CODES = (*LICENSES, K.SALES_REGISTER)
-SELL = "vendor code --feature cad --count 1"
+SELL = "vendor code --feature cad --count 1 --any-pool"
 COMMANDS = {
     "license install FILE": LICENSES,
     "license install -": LICENSES,
@@ -69,7 +69,7 @@ COMMANDS = {
     f"{SELL} --key vendor.key --pool-key FILE": (K.LICENSE_REQUEST,),
     "vendor code --feature cad --key vendor.key --machine FILE": (K.MACHINE_ID, K.SALES_REGISTER),
     f"{SELL} --key vendor.key --customer A --register FILE": (K.SALES_REGISTER,),
-    "vendor sign FILE --key vendor.key": (K.ORDERS,),
+    "vendor sign FILE --key vendor.key --any-pool": (K.ORDERS,),
     "vendor file FILE --sequence 1": WITH_CODES,
     "vendor inspect FILE": WITH_CODES,
     "vendor verify FILE --license LICENSE_FILE": (K.STATEMENT,),

@@ -103,8 +103,10 @@ def test_a_passphrase_comes_from_the_environment_or_a_file(locked, tmp_path):
         run("code", "--key", locked / "vendor.key", *SIM, *given),
         # The file was given explicitly, so it takes precedence over the environment.
         run("code", "--key", locked / "vendor.key", *SIM, *given, LICRAFT_VENDOR_PASSPHRASE="x"),
-        run("sign", "--key", locked / "vendor.key", *given, stdin=payload),
-        run("sign", "--key", locked / "vendor.key", stdin=payload, **FROM_ENVIRONMENT),
+        run("sign", "--any-pool", "--key", locked / "vendor.key", *given, stdin=payload),
+        run(
+            "sign", "--any-pool", "--key", locked / "vendor.key", stdin=payload, **FROM_ENVIRONMENT
+        ),
     ):
         assert done.exit_code == 0, done.stderr
         assert read_code(done.stdout, [public]).trusted
@@ -153,7 +155,7 @@ def test_passphrase_is_prompted_on_the_terminal_while_payloads_are_piped(locked)
     master, terminal = pty.openpty()
     program = "import fcntl, termios, sys; fcntl.ioctl(2, termios.TIOCSCTTY, 0); sys.argv[0] = 'x'"
     program += "; from licraft.cli.main import main; main(sys.argv[1:])"
-    arguments = ["vendor", "sign", "--key", str(locked / "vendor.key")]
+    arguments = ["vendor", "sign", "--any-pool", "--key", str(locked / "vendor.key")]
     with subprocess.Popen(
         [sys.executable, "-c", program, *arguments],
         stdin=subprocess.PIPE,
@@ -238,14 +240,16 @@ def test_payloads_are_signed_one_code_a_line(keys, tmp_path):
     text = "\ufeff" + "\r\n\r\n".join(json.dumps(payload) for payload in payloads)
     file = tmp_path / "payloads"
     file.write_text(text, encoding="utf-8")
-    done = run("sign", file, "--key", keys / "vendor.key")
-    piped = run("sign", "--key", keys / "vendor.key", stdin=text)
+    done = run("sign", file, "--any-pool", "--key", keys / "vendor.key")
+    piped = run("sign", "--any-pool", "--key", keys / "vendor.key", stdin=text)
     assert done.exit_code == piped.exit_code == 0
     assert done.stdout == piped.stdout
     codes = [read_code(line, [public]) for line in done.stdout.splitlines()]
     assert all(code.trusted for code in codes)
     assert [{"feature": c.feature, "count": c.count, "id": c.id} for c in codes] == payloads
-    shown = json.loads(run("sign", file, "--key", keys / "vendor.key", "--json").stdout)["codes"]
+    shown = json.loads(
+        run("sign", file, "--any-pool", "--key", keys / "vendor.key", "--json").stdout
+    )["codes"]
     assert [row["code"] for row in shown] == done.stdout.splitlines()
     assert [row["line"] for row in shown] == list(range(1, 1001, 2))
 
@@ -253,14 +257,16 @@ def test_payloads_are_signed_one_code_a_line(keys, tmp_path):
 def test_invalid_payloads_are_reported_by_line_and_none_is_signed(keys):
     good = '{"feature": "cad", "count": 1, "id": "a"}'
     lines = [good, "", '{"feature": "cad", "count": 0}', "nonsense", good, '{"count": 1}', "\xff"]
-    done = run("sign", "--key", keys / "vendor.key", stdin="\n".join(lines).encode("latin-1"))
+    done = run(
+        "sign", "--any-pool", "--key", keys / "vendor.key", stdin="\n".join(lines).encode("latin-1")
+    )
     assert done.exit_code == 2
     assert done.stdout == ""
     said = done.stderr.splitlines()
     assert [line.split(": ")[2] for line in said[:-1]] == [f"line {n}" for n in (3, 4, 5, 6, 7)]
     assert "the id a is already used in line 1" in done.stderr
     assert "5 of 6 lines are invalid, so no codes were created" in said[-1]
-    many = run("sign", "--key", keys / "vendor.key", stdin="x\n" * 1000)
+    many = run("sign", "--any-pool", "--key", keys / "vendor.key", stdin="x\n" * 1000)
     assert len(many.stderr.splitlines()) == 12
     assert "and 990 more" in many.stderr
 

@@ -30,7 +30,7 @@ def run(words, stdin="", status=0):
 
 
 def sign(table, more=""):
-    return run(f"sign --key vendor.key {more}", table)
+    return run(f"sign --key vendor.key --any-pool {more}", table)
 
 
 def list_terms():
@@ -39,7 +39,7 @@ def list_terms():
 
 
 def test_a_renewal_until_a_date_continues_from_the_latest_code():
-    run(f"{SELL} --id a --customer Acme --count 5 --version 1")
+    run(f"{SELL} --id a --customer Acme --count 5 --any-pool --version 1")
     first = run(f"{RENEW} --expires 2091-12-31 --count 7").stdout
     second = run(f"{RENEW} --expires 2092-12-31").stdout
     table = "id,renews,expires\nthird,a,2093-12-31\n"
@@ -54,7 +54,7 @@ def test_a_renewal_until_a_date_continues_from_the_latest_code():
 
 
 def test_a_renewal_until_a_date_renews_each_part_of_a_split_once():
-    run(f"{SELL} --id a --customer Acme --count 10 --version 1")
+    run(f"{SELL} --id a --customer Acme --count 10 --any-pool --version 1")
     run("upgrade a --version 2 --count 3 --key vendor.key")
     assert (
         run(f"{RENEW} --expires 2091-12-31").stdout == run(f"{RENEW} --expires 2091-12-31").stdout
@@ -64,7 +64,7 @@ def test_a_renewal_until_a_date_renews_each_part_of_a_split_once():
 
 
 def test_a_repeated_renewal_by_a_length_says_that_it_renews_nothing():
-    run(f"{SELL} --id a --customer Acme --count 5")
+    run(f"{SELL} --id a --customer Acme --count 5 --any-pool")
     assert "nothing was renewed" not in run(f"{RENEW} --expires 1mo").stderr
     for done in (run(f"{RENEW} --expires 1mo --json"), sign("renews,expires\na,1mo\n")):
         assert "nothing was renewed" in done.stderr
@@ -89,7 +89,7 @@ def test_the_fullest_ids_of_real_machines_are_signed():
 
 def test_every_command_warns_while_one_name_has_two_addresses(key):
     said = [sign(f"{HEAD}a,Alex Kim,one@x.example,cad,1\nb,alex kim,two@x.example,cad,2\n")]
-    said.append(run(f"{SELL} --id c --customer 'Alex Kim' --count 3"))
+    said.append(run(f"{SELL} --id c --customer 'Alex Kim' --count 3 --any-pool"))
     said.append(run("renew c --expires 1y --key vendor.key --json"))
     code = make_code(key, feature="cad", count=4)
     said.append(run(f"record {code} --customer 'Alex Kim' --pub vendor.pub"))
@@ -107,7 +107,11 @@ def test_every_command_warns_while_one_name_has_two_addresses(key):
         ("--email a@x.example", f"Ann --machine {LAPTOP}", "its machine is new for Ann"),
         ("", f"Ann --machine {LAPTOP} --email b@x.example", "its machine is new for Ann"),
         ("", f"Bo --machine {PC}", "its machine is also that of Ann"),
-        ("--email a@x.example", "Bo --count 1 --email a@x.example", "also the address of Ann"),
+        (
+            "--email a@x.example",
+            "Bo --count 1 --any-pool --email a@x.example",
+            "also the address of Ann",
+        ),
         ("--email a@x.example", f"Ann --machine {LAPTOP} --email a@x.example", ""),
     ],
 )
@@ -118,8 +122,8 @@ def test_an_order_that_may_be_another_buyers_causes_a_warning(first, second, war
 
 
 def test_recording_the_replacement_of_another_customers_code_causes_a_warning(key):
-    run(f"{SELL} --id a --customer Acme --count 1")
-    code = make_code(key, feature="cad", count=4, replaces=["a"])
+    run(f"{SELL} --id a --customer Acme --count 1 --any-pool")
+    code = make_code(key, feature="cad", count=4, replaces=["a"], expires=None)
     assert "sold to Acme, not to Bo" in run(f"record {code} --customer Bo --pub vendor.pub").stderr
 
 

@@ -47,7 +47,10 @@ def restrictions(code):
 @pytest.mark.parametrize("flags", MODELS)
 def test_flags_and_orders_make_the_same_code(flags):
     order = json.dumps({"id": "a", "feature": "cad", **MODELS[flags]})
-    assert run("sign --key vendor.key", stdin=order).stdout == run(f"{SIGN} --id a {flags}").stdout
+    assert (
+        run("sign --key vendor.key --any-pool", stdin=order).stdout
+        == run(f"{SIGN} --id a {flags}").stdout
+    )
 
 
 def test_a_pasted_machine_id_is_signed_in_its_standard_form(key):
@@ -95,7 +98,8 @@ def test_likely_mistakes_cause_a_warning(flags, warning):
 
 @pytest.mark.parametrize("flags", MODELS)
 def test_renewals_upgrades_and_reissues_keep_every_restriction(flags):
-    sold = run(f"{SELL} --id a --version 1 --expires 2090-12-31 {flags}")
+    binding = "" if MODELS[flags].keys() & {"machine", "trial_days"} else "--any-pool"
+    sold = run(f"{SELL} --id a --version 1 --expires 2090-12-31 {flags} {binding}")
     write_keys(Path("new"))
     later = [
         *codes_of(run("code --key vendor.key --expires 365d --renews", sold.stdout)),
@@ -116,13 +120,16 @@ def test_renewals_upgrades_and_reissues_keep_every_restriction(flags):
 
 
 def test_a_replacement_that_drops_a_restriction_is_reported():
-    run(f"{SELL} --id a --named-users 3 --count 2 --reassign-after 30d")
-    said = run(f"{SELL} --id b --replaces a --named-users 4").stderr
+    run(f"{SELL} --id a --named-users 3 --count 2 --reassign-after 30d --any-pool")
+    wider = "--named-users 4 --uncounted --reassign-after 1d"
+    said = run(f"{SELL} --id b --replaces a {wider}").stderr
     assert "seats 2 -> uncounted; named users 3 -> 4; reassign_after 30d -> 1d" in said
-    assert "named users 4 -> anyone" in run(f"{SELL} --id c --replaces b --count 9").stderr
-    assert "cannot have both kinds" in run(f"{SELL} --id d --named-users 1").stderr
+    floating = f"{SELL} --id c --replaces b --without named-users"
+    assert "`count`" in run(floating, status=2).stderr
+    assert "named users 4 -> anyone" in run(f"{floating} --count 9").stderr
+    assert "cannot have both kinds" in run(f"{SELL} --id d --named-users 1 --any-pool").stderr
     run(f"{SELL} --id m --machine {OLD}")
-    assert "-> any machine" in run(f"{SELL} --replaces m --trial 30d").stderr
+    assert codes_of(run(f"{SELL} --replaces m --trial 30d"))[0].machine == OLD
 
 
 def test_a_renewal_can_add_or_remove_the_count_but_not_leave_the_pool():

@@ -47,6 +47,7 @@ def seats(day: date, *codes: LicenseCode) -> int:
 
 
 CAD = ("--feature", "cad", "--count", "5")
+NEVER = ("--expires", "never")
 
 
 def test_a_renewal_names_the_old_code_and_neither_doubles_nor_loses_a_seat():
@@ -62,7 +63,7 @@ def test_a_renewal_names_the_old_code_and_neither_doubles_nor_loses_a_seat():
     assert [seats(day, old, new) for day in days] == [5, 5, 5, 5]
     assert made(*renew)[0] == new  # Mailed twice it adds nothing.
     order = json.dumps({"renews": old.code, "expires": "365d"})
-    assert run("sign", "--key", "vendor.key", stdin=order).stdout.strip() == new.code
+    assert run("sign", "--any-pool", "--key", "vendor.key", stdin=order).stdout.strip() == new.code
     more, _ = made("--renews", new.code, "--expires", "2132-12-31", "--count", "8")
     assert (more.id, more.count) == ("order-9:2132-12-31", 8)
     assert seats(date(2132, 1, 1), old, new, more) == 8
@@ -93,7 +94,9 @@ def test_a_code_that_adds_up_says_how_to_renew_one():
         "the seats of other codes (to renew an existing code instead, use --renews CODE)"
         in effect()
     )
-    assert "--renews" not in effect("--starts", "2130-01-01") + effect("--replaces", "order-9")
+    assert "--renews" not in effect("--starts", "2130-01-01") + effect(
+        "--replaces", "order-9", *NEVER
+    )
     assert effect("--json") == ""
 
 
@@ -103,7 +106,7 @@ def test_term_is_a_number_of_whole_days():
     assert before <= expires - timedelta(days=30) <= datetime.now(UTC).date()
     assert made(*CAD, "--starts", "2130-01-01", "--expires", "52w")[0].expires == date(2130, 12, 30)
     order = {"feature": "cad", "count": 1, "starts": "2130-02-01", "expires": "28d", "id": "a"}
-    done = run("sign", "--key", "vendor.key", stdin=json.dumps(order))
+    done = run("sign", "--any-pool", "--key", "vendor.key", stdin=json.dumps(order))
     assert (read_code(done.stdout, ()).expires, done.stderr) == (date(2130, 2, 28), "")
     for text in ("30", "36h", "0d", "30x", "99999999d"):
         done = run("code", "--key", "vendor.key", *CAD, "--expires", text)
@@ -126,7 +129,7 @@ def test_term_is_a_number_of_whole_days():
             {"version": "all"},
             "'all' is not a version number: omit the version to cover all versions",
         ),
-        ({"replaces": ["order-1"]}, "replaces order-1, which is its own id"),
+        ({"replaces": ["order-1"], "expires": "never"}, "replaces order-1, which is its own id"),
     ],
 )
 def test_likely_mistake_is_signed_with_a_warning(key, terms, said):
@@ -138,7 +141,7 @@ def test_likely_mistake_is_signed_with_a_warning(key, terms, said):
             arguments += [f"--{name.removesuffix('s') if name == 'options' else name}", pair]
     code, doubts = made(*arguments)
     assert [said in line for line in doubts] == [True]
-    done = run("sign", "--key", "vendor.key", stdin=json.dumps(order))
+    done = run("sign", "--any-pool", "--key", "vendor.key", stdin=json.dumps(order))
     assert (done.exit_code, done.stdout.strip()) == (0, code.code)
     assert f"licraft: line 1: {doubts[0].removeprefix('licraft: ')}\n" == done.stderr
     with pytest.warns(LicenseWarning) as warned:
@@ -161,13 +164,13 @@ def test_likely_mistake_is_signed_with_a_warning(key, terms, said):
         ({"options": {"overdraft": "10%"}}, "`overdraft` is '10%': expected the number"),
         ({"pool": "ACME GmbH"}, "'ACME GmbH' is not a valid pool name: expected a name of"),
         ({"expires": "2027-02-30"}, "a valid date as YYYY-MM-DD, but 2027-02-30 does not exist"),
-        ({"expires": "permanent"}, "leave it out for a license that never expires"),
+        ({"expires": "permanent"}, "or `never` for a license without an end"),
     ],
 )
 def test_terms_that_servers_cannot_parse_are_not_signed(key, terms, said):
     """Nobody would notice before a customer misses something."""
     order = json.dumps({"feature": "cad", "count": 1, "id": "order-1", **terms})
-    done = run("sign", "--key", "vendor.key", stdin=order)
+    done = run("sign", "--any-pool", "--key", "vendor.key", stdin=order)
     assert (done.exit_code, done.stdout, said in done.stderr) == (2, "", True)
     with pytest.raises(licraft.vendor.LicenseError, match="expected"):
         licraft.vendor.sign_payload(key, order)
@@ -196,7 +199,7 @@ def test_valid_orders_are_signed_without_a_warning(key):
 
 def test_orders_without_an_id_are_counted():
     orders = '{"feature": "cad", "count": 5}\n{"feature": "cad", "count": 5, "id": "order-9"}'
-    done = run("sign", "--key", "vendor.key", stdin=orders)
+    done = run("sign", "--any-pool", "--key", "vendor.key", stdin=orders)
     assert (done.exit_code, len(done.stdout.splitlines())) == (0, 2)
     assert "1 of 2 orders have no `id`" in done.stderr
 
@@ -209,7 +212,7 @@ def test_license_file_warns_of_a_duplicate_order_and_a_mistyped_upgrade():
 
     nine, again = (made(*CAD, "--id", id)[0] for id in ("order-9", "order-9b"))
     assert "the codes order-9 and order-9b differ only in their id" in file(nine, again)
-    upgrade = made(*CAD, "--replaces", "oder-9", "--id", "order-10")[0]
+    upgrade = made(*CAD, "--replaces", "oder-9", *NEVER, "--id", "order-10")[0]
     assert "replaces oder-9, and no code here has that id (did you mean order-9?)" in file(
         nine, upgrade
     )
@@ -219,7 +222,7 @@ def test_license_file_warns_of_a_duplicate_order_and_a_mistyped_upgrade():
 @pytest.mark.parametrize(("other", "warns"), [("order-2:2031-12-31", False), ("order-4", True)])
 def test_an_upgrade_may_replace_a_renewal_that_the_pool_has_skipped(other, warns):
     codes = [made(*CAD, "--id", id)[0] for id in ("order-2", "order-3")]
-    codes.append(made(*CAD, "--version", "2028", "--replaces", "order-2", "--replaces", other)[0])
+    codes.append(made(*CAD, *NEVER, "--replaces", "order-2", "--replaces", other)[0])
     done = run("file", "--sequence", "1", *(code.code for code in codes))
     assert (done.exit_code, "no code here has that id" in done.stderr) == (0, warns)
 

@@ -12,7 +12,7 @@ from licraft.core.prices import Price
 from licraft.vendor import LicenseWarning, Register, read_code, write_keys, write_license_file
 
 SIGN = "code --key vendor.key"
-SELL = f"{SIGN} --register sales.csv --customer Acme"
+SELL = f"{SIGN} --register sales.csv --customer Acme --any-pool"
 REGISTER = "--key vendor.key --register sales.csv"
 UNITS = "--id u --feature units --count 100"
 SIM_IN_UNITS = "--feature sim --paid-with units"
@@ -38,7 +38,7 @@ def sign(*terms):
 
 
 def order(status=0, **fields):
-    return run("sign --key vendor.key", json.dumps(fields), status)
+    return run("sign --key vendor.key --any-pool", json.dumps(fields), status)
 
 
 def prices_of(done):
@@ -170,9 +170,9 @@ def test_an_order_can_lift_leveling():
     ("terms", "change"),
     [
         ("--price 1:21,2:42,3:50 --count 4", "price 1:21,2:42 -> 1:21,2:42,3:50"),
-        ("--price 1:21,2:42", "cap 4 -> none"),
+        ("--without count", "cap 4 -> none"),
         ("--price 1:21,2:42 --count 4 --level user --add-up", "level user,host -> user"),
-        ("--price 1:21,2:42 --count 4 --level user,host", "seats are no longer added up"),
+        ("--without add-up", "seats are no longer added up"),
         ("--price 1:22,2:42 --count 3", ""),
     ],
 )
@@ -191,7 +191,9 @@ def test_the_register_refuses_a_chain_and_warns_of_missing_units(key):
     run(f"{SELL.replace('Acme', 'Other')} --feature lite --paid-with sim --price 1")
     run(f"{SELL} {UNITS}")
     with pytest.warns(LicenseWarning, match="one seat costs 101 units .* has only 100"):
-        Register("sales.csv").sell(key, "Acme", feature="big", paid_with="units", price=101)
+        Register("sales.csv").sell(
+            key, "Acme", any_pool=True, feature="big", paid_with="units", price=101
+        )
 
 
 # -- license files ------------------------------------------------------------------------
@@ -221,9 +223,9 @@ def test_a_file_with_a_price_that_cannot_work_is_neither_built_nor_good(codes, r
     [
         ([f"{UNITS} --pool acme --starts 2090-01-01", f"{SIM} --pool-key {43 * 'k'}"], ""),
         ([UNITS, f"{SIM} --pool a", f"{LITE} --pool b", "--feature sim --count 1"], ""),
-        ([UNITS, SIM, LITE, "--feature sim --count 1 --replaces s"], ""),
+        ([UNITS, SIM, LITE, "--feature sim --count 1 --replaces s --expires never"], ""),
         ([UNITS, f"{LITE} --expires 2020-01-01"], ""),
-        ([UNITS, SIM, f"--id t {SIM_IN_UNITS} --price 20 --replaces s"], ""),
+        ([UNITS, SIM, f"--id t {SIM_IN_UNITS} --price 20 --replaces s --expires never"], ""),
         (
             [UNITS, SIM, f"--id t {SIM_IN_UNITS} --price 20"],
             "both set a price in units, and s is tried",

@@ -30,7 +30,7 @@ def run(words, status=0):
 
 
 def sell(id, customer, pool_key=None, more=""):
-    bound = f"--pool-key {pool_key}" if pool_key else ""
+    bound = f"--pool-key {pool_key}" if pool_key else "--any-pool"
     terms = f"--id {id} --customer {customer} --feature cad --count 5 --expires 2090-12-31"
     run(f"code --key vendor.key {terms} {bound} {more}")
 

@@ -11,6 +11,7 @@ from licraft.licensing.codes import make_code
 from licraft.licensing.keys import generate
 
 CODE = "code --key vendor.key --feature cad --count 5 --version 2027 --expires 2098-12-31 --id o-1"
+CODE += " --any-pool"
 
 pytestmark = pytest.mark.usefixtures("key", "default_register")
 
@@ -56,6 +57,7 @@ def test_without_a_register_the_code_is_the_same_and_no_file_is_made(monkeypatch
 
 def test_orders_are_entered_all_or_none():
     order = {"customer": "Acme", "id": "o-1", "feature": "cad", "count": 5, "expires": "30d"}
+    order["any_pool"] = True
     good, bad = ([order, {"renews": id, "expires": "365d"}] for id in ("o-1", "o-2"))
     done = run("sign --key vendor.key", json.dumps(bad), status=2)
     assert "the register has no code 'o-2'" in done.stderr

@@ -25,6 +25,7 @@ PC, LAPTOP, THIRD = (
 )
 KEY_A, KEY_B = 43 * "a", 43 * "b"
 SELL = "code --key vendor.key --customer Acme --feature cad"
+UNBOUND = f"{SELL} --any-pool"
 RENEW = "renew --key vendor.key"
 DELIVER = "deliver out --pub vendor.pub"
 HEAD = "id,customer,feature,count,expires\n"
@@ -39,7 +40,7 @@ def run(words, stdin="", status=0):
 
 
 def sign(table, more="", status=0):
-    return run(f"sign --key vendor.key {more}", table, status)
+    return run(f"sign --key vendor.key --any-pool {more}", table, status)
 
 
 def codes_in(text):
@@ -85,7 +86,7 @@ def test_a_table_is_signed_like_the_same_order_in_json(table):
 
 
 SHOP = (
-    "Name,Email,Financial Status,Lineitem quantity,Lineitem sku,Version\n"
+    "Name,Email,Financial Status,Lineitem quantity,Lineitem sku,Revision\n"
     "#1001,ann@example.com,paid,5,cad,3\n"
     "#1001,ann@example.com,,2,sim,3\n"
 )
@@ -101,7 +102,9 @@ def test_a_shops_export_is_signed_with_a_mapping():
         ("1001:cad", "cad", 5, "2090-12-31"),
         ("1001:sim", "sim", 2, "2090-12-31"),
     ]
-    assert "the column `version` is ignored" in done.stderr
+    versions = SHOP.replace("Revision", "Version")
+    assert "--column version=version, or skip it" in sign(versions, COLUMNS, status=2).stderr
+    sign(versions, f"{COLUMNS} --default expires=2090-12-31 --ignore-column version")
 
 
 @pytest.mark.parametrize("separator", ",;\t")
@@ -130,12 +133,14 @@ def test_an_export_may_have_a_single_column():
         (SHOP.replace("Lineitem sku", "feature"), "", "'name', 'financial_status', 'lineitem_qu"),
         (SHOP, f"{COLUMNS} --column expires=Until", "until"),
         (SHOP, f"{COLUMNS} --column expirse=Name", "not a field of an order"),
+        (SHOP, f"{COLUMNS} --default expires=1y --default expires=2y", "two defaults"),
         (SHOP, f"{COLUMNS} --column count=Name", "two columns give `count`"),
         (SHOP.replace("ann@", "Ann, ann@"), COLUMNS, "which has no heading"),
     ],
 )
 def test_an_export_is_not_signed_by_guessing(table, words, reason):
-    done = CliRunner().invoke(cli, shlex.split(f"vendor sign --key vendor.key {words}"), table)
+    command = f"vendor sign --key vendor.key --any-pool {words}"
+    done = CliRunner().invoke(cli, shlex.split(command), table)
     assert (done.exit_code != 0, codes_in(done.stdout)) == (True, [])
     assert reason in done.stderr
 
@@ -218,9 +223,10 @@ def test_a_local_renewal_with_a_start_date_as_from_an_earlier_release():
     run(f"{SELL} --id a --machine {PC} --expires 2090-12-31")
     released = run(f"{RENEW} a --expires 1y --starts 2091-01-01").stdout
     assert run(f"{RENEW} a --expires 1y").stdout == released
-    assert "has no code for cad until then" in run("file", released).stderr
+    assert "has no code for cad until then" in run("file", released.split()[1]).stderr
     assert delivered_ids() == [["a:2091-12-31", "a"]]
-    assert codes_in(run(f"{RENEW} a:2091-12-31 --expires 1y").stdout)[0].starts is None
+    starts = [code.starts for code in codes_in(run(f"{RENEW} a:2091-12-31 --expires 1y").stdout)]
+    assert starts == [date(2091, 1, 1), None, date(2091, 1, 1)]
 
 
 def test_each_machine_and_feature_gets_a_code():
@@ -228,7 +234,7 @@ def test_each_machine_and_feature_gets_a_code():
     codes = codes_in(run(f"{sell} --machine {PC} --machine {LAPTOP}").stdout)
     assert len({(code.machine, code.feature) for code in codes}) == 4
     assert set(codes_in(run(f"{sell} --machine {LAPTOP} --machine {PC}").stdout)) == set(codes)
-    assert "only for sim" in run(f"{sell} --count 1").stderr
+    assert "create a code for each" in run(f"{sell} --count 1 --any-pool", status=2).stderr
 
 
 def test_a_license_is_found_by_its_machine_and_moved_by_its_first_id():
@@ -244,35 +250,20 @@ def test_a_license_is_found_by_its_machine_and_moved_by_its_first_id():
 
 
 @pytest.mark.parametrize("binding", [f"--machine {PC}", f"--count 1 --pool-key {KEY_A}"])
-def test_an_unbound_code_for_a_known_customer_causes_a_warning(binding):
+def test_an_unbound_code_can_be_bound_later(binding):
     run(f"{SELL} --id a {binding}")
-    said = sign(f"{HEAD}b,Other,sim,1,\nc,ACME,sim,1,\n").stderr
-    assert said.startswith("licraft: line 3: the code is not bound to a pool key")
-    bind = f"code --key vendor.key --customer Acme --feature sim --id d --replaces c {binding}"
+    sign(f"{HEAD}c,ACME,sim,1,\n")
+    bind = f"code --key vendor.key --customer Acme --id d --replaces c {binding}"
     assert delivered_ids(f"{bind} --out out") == [["a", "d"]]
-
-
-@pytest.mark.parametrize(
-    "command",
-    [
-        f"{SELL} --count 1 --replaces b",
-        f"{RENEW} b --expires 2091-12-31",
-        "upgrade b --key vendor.key --version 2",
-    ],
-)
-def test_an_unbound_code_that_indirectly_replaces_a_bound_one_causes_a_warning(command):
-    terms = f"{SELL} --count 1 --version 1"
-    run(f"{terms} --id a --pool-key {KEY_A}")
-    said = run(f"{terms} --id b --replaces a --expires 2090-12-31").stderr
-    assert ("-> any pool" in said, "not bound to a pool key" in said) == (True, False)
-    assert "the code is not bound to a pool key, although a for Acme" in run(command).stderr
 
 
 def test_names_stay_text_in_file_names_comments_and_the_list(key):
     names = ["A B", "A-B", "A/B", "../../x", "CON", "=1+1", "-rf", "...", "株" * 200]
     names += ["LIC1.eyJ eyJx", 'x" sequence: 9 # =']
     for number, name in enumerate(names):
-        Register("sales.csv").sell(key, name, id=f"o{number}", feature="cad", count=1)
+        Register("sales.csv").sell(
+            key, name, id=f"o{number}", feature="cad", count=1, any_pool=True
+        )
     assert delivered_ids() == [[f"o{number}"] for number in range(len(names))]
     rows = list(csv.DictReader(Path("out/license-files.csv").read_text("utf-8-sig").splitlines()))
     assert rows[5]["customer"] == "'=1+1"
@@ -285,15 +276,15 @@ def test_names_stay_text_in_file_names_comments_and_the_list(key):
 def test_each_code_is_in_the_file_of_one_pool_and_no_file_removes_an_unbound_code():
     for id, pool_key in (("a", KEY_A), ("b", KEY_B)):
         run(f"{SELL} --id {id} --count 1 --pool-key {pool_key}")
-    run(f"{SELL} --id old --count 1 --expires 2020-01-01")
+    run(f"{UNBOUND} --id old --count 1 --expires 2020-01-01")
     assert delivered_ids() == [["a"], ["b"]]
     assert all("sequence:" in path.read_text() for path in Path("out").glob("*.lic"))
-    assert delivered_ids(f"{SELL} --id c --count 1 --out out") == [["a"], ["b"], ["c"]]
+    assert delivered_ids(f"{UNBOUND} --id c --count 1 --out out") == [["a"], ["b"], ["c"]]
     assert not any("sequence:" in path.read_text() for path in Path("out").glob("*.lic"))
 
 
 def test_after_a_reissue_only_applications_get_the_old_keys_codes():
-    run(f"{SELL} --id a --count 1")
+    run(f"{UNBOUND} --id a --count 1")
     run(f"{SELL} --id m --machine {PC}")
     new = f"key-{write_keys(Path('new')).public.fingerprint[:4]}"
     files = delivered_ids("reissue --key new/vendor.key --old-pub vendor.pub --out out")
@@ -307,7 +298,7 @@ def test_a_file_that_clients_would_refuse_as_too_large_is_split_by_machine(monke
 
 def test_a_sale_survives_a_missing_email_column_and_an_unwritable_directory():
     Path("sales.csv").write_text("customer,code\n,,a note without a heading\n")
-    said = run(f"{SELL} --id a --count 1 --email a@b.example --out sales.csv/x", status=2).stderr
+    said = run(f"{UNBOUND} --id a --count 1 --email a@b.example --out sales.csv/x", status=2).stderr
     assert ("no column `email`" in said, "licraft vendor deliver" in said) == (True, True)
     assert delivered_ids() == [["a"]]
 
@@ -318,7 +309,7 @@ def test_a_sale_survives_a_missing_email_column_and_an_unwritable_directory():
 )
 def test_addresses_are_kept_in_a_register_that_began_without_any(start, encoding):
     Path("sales.csv").write_bytes(start.encode(encoding))
-    run(f"{SELL} --id first --count 1")
+    run(f"{UNBOUND} --id first --count 1")
     before = Path("sales.csv").read_bytes().decode(encoding)
     sign("id,customer,email,feature,count,expires\na,Ann,ann@x.example,cad,1,9d\n")
     after = Path("sales.csv").read_bytes().decode(encoding)
@@ -344,7 +335,7 @@ def test_due_takes_the_lengths_that_expires_takes():
 
 @pytest.mark.gate
 def test_a_file_name_that_the_locale_cannot_encode_is_explained(key):
-    Register("sales.csv").sell(key, "J\u00f6rg", feature="cad", count=1)
+    Register("sales.csv").sell(key, "J\u00f6rg", feature="cad", count=1, any_pool=True)
     command = [sys.executable, "-m", "licraft", "vendor", *DELIVER.split()]
     done, again = (
         subprocess.run(

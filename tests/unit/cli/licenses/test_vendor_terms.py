@@ -11,11 +11,12 @@ from support.samples.old_codes import old_code
 
 from licraft.cli.main import cli
 from licraft.core.licenses.license import LicenseFile, licensed_seat_counts
-from licraft.licensing.codes import inherited_terms
-from licraft.vendor import LicenseWarning, Register, make_code, read_code, write_keys
+from licraft.licensing.inheritance import inherited_terms
+from licraft.vendor import LicenseError, LicenseWarning, Register, make_code, read_code, write_keys
 
 POOL_KEY = 43 * "k"
 SELL = "code --key vendor.key --customer Acme --feature cad --count 5"
+UNBOUND = f"{SELL} --any-pool"
 TERMS = (
     f"--id o-1 --version 2027 --expires 2090-12-31 --option edition=pro --pool-key {POOL_KEY} "
     "--max-ttl 5m --no-write-off --grace-days 0"
@@ -75,7 +76,7 @@ def test_limits_are_signed_shown_and_inherited():
 
 
 def test_a_code_without_limits_gets_no_notice_and_no_column():
-    sold = run(SELL)
+    sold = run(UNBOUND)
     assert NOTICE not in sold.stderr
     assert "LIMITS" not in run("inspect -", sold.stdout).stdout
 
@@ -88,7 +89,7 @@ def test_a_register_with_few_columns_keeps_the_limits():
 
 def test_orders_set_and_lift_limits(monkeypatch):
     monkeypatch.delenv("LICRAFT_VENDOR_REGISTER")
-    order = {"feature": "cad", "count": 1, "no_write_off": True, "grace_days": 3}
+    order = {"feature": "cad", "count": 1, "no_write_off": True, "grace_days": 3, "any_pool": True}
     done = run("sign --key vendor.key", json.dumps([order | {"max_ttl": t} for t in ("2m", 45)]))
     assert limits_of(done) == [(120, True, 3), (45, True, 3)]
     assert done.stderr.count(NOTICE) == 1
@@ -113,9 +114,14 @@ def test_a_limit_out_of_range_is_refused(name, value):
 
 def test_a_replacement_names_each_term_that_becomes_wider():
     run(f"{SELL} {TERMS} --starts 2090-01-01 --pool acme --option offline=0")
-    bare = "code --key vendor.key --replaces o-1 --feature cad --count 6 --option overdraft=1"
-    assert "would be valid in every pool: pass --pool-key" in run(bare, status=2).stderr
-    assert run(f"{bare} --customer Acme").stderr.splitlines()[-1].split("; ") == [
+    wider = (
+        "code --key vendor.key --replaces o-1 --count 6 --option overdraft=1 --expires never "
+        "--any-pool --grace-days 7"
+    )
+    for term in ("starts", "version", "max-ttl", "no-write-off", "option:edition"):
+        wider += f" --without {term}"
+    wider += " --without option:offline"
+    assert run(wider).stderr.splitlines()[-2].split("; ") == [
         "licraft: wider than o-1: seats 5 -> 6",
         "overdraft 0 -> 1",
         "option edition 'pro' -> not set",
@@ -141,11 +147,16 @@ def test_renewals_and_upgrades_name_only_what_they_widen():
     assert "wider" not in run(f"{smaller} --replaces o-1:v2028").stderr
 
 
-def test_python_warns_only_of_terms_that_were_left_out(key):
+def test_python_keeps_the_terms_that_are_left_out_and_warns_of_none_that_are_named(key):
     register = Register("sales.csv")
-    register.sell(key, "Acme", id="o-1", feature="cad", count=5, expires="2090-12-31")
-    with pytest.warns(LicenseWarning, match="o-2: wider than o-1: expires 2090-12-31 -> never$"):
-        register.sell(key, "Acme", id="o-2", feature="cad", count=9, replaces=["o-1"])
+    order = {"feature": "cad", "count": 5, "expires": "2090-12-31", "version": "1"}
+    with pytest.raises(LicenseError, match="any_pool"):
+        register.sell(key, "Acme", id="o-1", **order)
+    register.sell(key, "Acme", id="o-1", pool_key=POOL_KEY, **order)
+    code = register.sell(key, "Acme", id="o-2", count=9, replaces=["o-1"]).code
+    assert (code.expires, code.version, code.pool_key) == (date(2090, 12, 31), "1", POOL_KEY)
+    code = register.renew(key, "o-2", "never", without=["version"]).code
+    assert (code.expires, code.version, code.count) == (None, None, 9)
 
 
 # -- a new key ----------------------------------------------------------------------------
@@ -153,8 +164,8 @@ def test_python_warns_only_of_terms_that_were_left_out(key):
 
 def test_reissue_keeps_all_terms_and_can_be_repeated(key, new_key):
     (old,) = codes_of(run(f"{SELL} {TERMS} --option overdraft=2"))
-    run(f"{SELL} --id expired --expires 2020-01-01")
-    run(f"{SELL.replace('Acme', 'Bolt')} --id o-2 --vendor Example")
+    run(f"{UNBOUND} --id expired --expires 2020-01-01")
+    run(f"{UNBOUND.replace('Acme', 'Bolt')} --id o-2 --vendor Example")
     renew = "renew {} --key new/vendor.key --expires 2091-12-31"
     assert "`licraft vendor reissue`" in run(renew.format("o-1"), status=2).stderr
     first, again = run(REISSUE), run(REISSUE)
@@ -196,7 +207,7 @@ def test_reissue_signs_only_what_the_old_key_has_signed(new_key):
     Register("sales.csv").record("Acme", read_code(foreign, [other.public]))
     assert "signed none of the current codes" in run(REISSUE, status=2).stderr
     assert "same as the new key" in run(REISSUE.replace("new/", ""), status=2).stderr
-    run(SELL)
+    run(UNBOUND)
     done = run(REISSUE)
     assert [code.count for code in codes_of(done)] == [5]
     assert "o-9 for Acme is skipped" in done.stderr
@@ -253,7 +264,7 @@ def test_renewals_upgrades_and_orders_check_the_request(key):
     for id, status, said in ((12 * "d", 0, COPY), ("d", 2, "`pool_history` is wrong")):
         text = json.dumps(order | {"pool_history": [{"id": id}]})
         assert said in run("sign --key vendor.key", text, status).stderr
-    run(f"{SELL} --id unbound --expires 30d")
+    run(f"{UNBOUND} --id unbound --expires 30d")
     said = run(f"renew unbound --expires 30d {options}", status=2).stderr
     assert "not bound to the pool of this request" in said
 
