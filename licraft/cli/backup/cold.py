@@ -17,8 +17,8 @@ from licraft.cli.backup.retention import TIME_FORMAT
 from licraft.cli.common.terminal.errors import CommandError
 from licraft.cli.deploy import own_files
 from licraft.cli.deploy.release import parse_checksums
+from licraft.cli.setup.installers import copy_data, copy_file
 from licraft.cli.setup.layout import read_own_server, stage_directory
-from licraft.cli.setup.services import copy_data, copy_file
 from licraft.provisioning.archive import CHECKSUM_FILE
 
 SUFFIX = ".cold-backup"

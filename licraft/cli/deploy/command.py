@@ -9,7 +9,7 @@ from licraft.cli.common.terminal.output import join_names
 from licraft.cli.deploy.deployment import Deployment, overwrite_option
 from licraft.cli.deploy.managed_pool import ManagedPool, pool_directory_options
 from licraft.cli.deploy.release import unpack_archive
-from licraft.cli.deploy.targets import DeployError
+from licraft.cli.deploy.root_shell import DeployError
 from licraft.provisioning.pool_directory import SETUP_RECORD_FILE, SSH_LOGIN_FILE
 from licraft.provisioning.pool_files import replace_file
 from licraft.util.portable.shells import quote_argument

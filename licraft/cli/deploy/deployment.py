@@ -17,15 +17,14 @@ from licraft.cli.common.terminal.next_steps import licraft_shell_command, quote_
 from licraft.cli.common.terminal.output import join_names, print_message, sanitize_for_terminal
 from licraft.cli.deploy.installation import PROGRAM
 from licraft.cli.deploy.managed_pool import ManagedPool
+from licraft.cli.deploy.root_shell import DeployError, RootShell
 from licraft.cli.deploy.server_log import list_log_messages
+from licraft.cli.deploy.services import LOG_TAIL_LINES, ProcessState
 from licraft.cli.deploy.targets import (
     DeployAction,
-    DeployError,
     DeployTarget,
     InstalledTarget,
     LocalTarget,
-    ProcessState,
-    RootShell,
 )
 from licraft.config.addresses import is_loopback
 from licraft.errors import PoolUnavailable, SettingsError
@@ -339,7 +338,8 @@ class Deployment:
             return DeployAction.RESTART if restarts else DeployAction.RELOAD
         # systemd cannot reload a server that is still waiting for its pool.
         waits = target.state is ProcessState.STARTING
-        return DeployAction.START if waits or (start and target.is_service) else DeployAction.COPY
+        starts = waits or (start and target.service.can_start)
+        return DeployAction.START if starts else DeployAction.COPY
 
     def _finish_deploy_action(
         self, target: DeployTarget, action: DeployAction, *, wait: bool
@@ -403,7 +403,7 @@ class Deployment:
             if not reloads and (not reason or time.monotonic() > look_s):
                 if reason:
                     self.check_start(target.server)
-                state = target.poll_state()
+                state = target.service.poll_state()
                 look_s = time.monotonic() + _PROCESS_POLL_INTERVAL_S
                 if state is ProcessState.FAILED:
                     reason = "the process exited"
@@ -414,7 +414,7 @@ class Deployment:
                     reason = f"it is {state.value}"
                     time.sleep(_PROCESS_POLL_INTERVAL_S / 2)
             time.sleep(_API_POLL_INTERVAL_S)
-        for line in list_log_messages(target.read_log_tail()):
+        for line in list_log_messages(target.service.read_log())[-LOG_TAIL_LINES:]:
             print_message(f"{target.server.name}: {line}")
         if target.installation and self._upgrade:
             back = f"{licraft_shell_command()} deploy {target.server.name} --archive OLD_ARCHIVE"

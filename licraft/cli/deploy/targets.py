@@ -1,17 +1,12 @@
-"""Deployment targets: the ways in which a server can be installed on a machine.
-
-A server runs under systemd, in a container, or locally from the pool directory.
+"""Deployment targets: the files that a server's machine is missing, and how they get there.
 
 Shell scripts are sent to a remote machine on the standard input of ssh, so that no secret appears
 in a process list. The machine needs a POSIX shell and coreutils.
 """
 
 import hashlib
-import os
 import re
-import signal
 import sys
-import time
 from abc import ABC, abstractmethod
 from base64 import b64decode, b64encode
 from codecs import BOM_UTF8
@@ -26,8 +21,17 @@ from licraft.cli.common.terminal.messages import print_message
 from licraft.cli.deploy import installation, own_files
 from licraft.cli.deploy.installation import PROGRAM, Installation
 from licraft.cli.deploy.release import Release
-from licraft.cli.deploy.root_shell import DeployError as DeployError
-from licraft.cli.deploy.root_shell import RootShell as RootShell
+from licraft.cli.deploy.root_shell import DeployError, RootShell
+from licraft.cli.deploy.services import (
+    CONTAINER_STATUS_ARGS,
+    Container,
+    LocalProcess,
+    ProcessState,
+    Service,
+    ShellService,
+    SystemdUnit,
+    parse_process_state,
+)
 from licraft.config.loading import parse_settings
 from licraft.config.settings import Settings
 from licraft.errors import SettingsError
@@ -40,28 +44,15 @@ from licraft.provisioning.formed_marker import (
 from licraft.provisioning.machine_directory import OPEN_DIRECTORY_SCRIPT
 from licraft.provisioning.pool_directory import INSTALL_DIR, ConfiguredServer
 from licraft.provisioning.systemd_unit import render_unit
-from licraft.replication.data_directory import LOCK_NAME
 from licraft.util.atomic_files import TEMPORARY_SUFFIX
 from licraft.util.text_input import read_bytes, read_text
 
-_RESTART_TIMEOUT_S = 60.0
-_POLL_S = 0.05
 _MAX_BYTES = 16 * 1024 * 1024
 _REMOTE_DIR = PurePosixPath(INSTALL_DIR.as_posix())
 _SYSTEMD_UNIT_DIR = PurePosixPath("/etc/systemd/system")
 _COMPOSE_DIR = installation.PREFIX
 _CONTAINER_GROUP = "7700"
-_LOG_TAIL_LINES = 8
 _PROGRAM_PATTERN = r"^ExecStart=[-@+!]*(\S+)"
-
-
-class ProcessState(Enum):
-    """The state of a server's process."""
-
-    STOPPED = "stopped"
-    STARTING = "starting"
-    RUNNING = "running"
-    FAILED = "failed"
 
 
 class DeployAction(Enum):
@@ -75,6 +66,11 @@ class DeployAction(Enum):
     RELOAD = "reloaded"
     RESTART = "restarted"
 
+    @property
+    def starts(self) -> bool:
+        """Whether the server gets a new process."""
+        return self in (DeployAction.START, DeployAction.RESTART)
+
 
 class DeployTarget(ABC):
     """The machine to which one license server's files are deployed.
@@ -83,6 +79,8 @@ class DeployTarget(ABC):
     DeployError on failure.
     """
 
+    server: ConfiguredServer
+    service: Service
     state: ProcessState
     changed_files: list[str]
     """The names of the files that are missing on the machine or have different contents there."""
@@ -94,117 +92,39 @@ class DeployTarget(ABC):
     """The pending installation of another release of licraft."""
     is_upgradable = False
     """Whether the server runs the program that an archive installs."""
-    is_service = False
-    """Whether a deployment can start the server."""
     has_current_marker = True
-
-    def __init__(self, server: ConfiguredServer) -> None:
-        self.server = server
 
     @abstractmethod
     def apply_action(self, action: DeployAction) -> None:
         """Copy the server's files and begin `action`."""
 
-    @abstractmethod
-    def poll_state(self) -> ProcessState:
-        """Return the current state of the server's process."""
-
     def install_marker(self) -> None:  # noqa: B027  # A local server writes its own.
         """Record outside the server's data that it has data."""
-
-    def read_log_tail(self) -> str:
-        """Return the last lines of the server's log."""
-        return ""
 
 
 class LocalTarget(DeployTarget):
     """A server that runs on this machine directly from the pool directory."""
 
+    service: LocalProcess
+
     def __init__(self, server: ConfiguredServer) -> None:
-        super().__init__(server)
-        data_dir = server.settings.data_dir
-        self._lock = data_dir / LOCK_NAME
-        self._pid = _find_lock_holder(self._lock)
-        self._extra_pids = [
-            *filter(None, map(_find_lock_holder, data_dir.glob(f"processes/*/{LOCK_NAME}")))
-        ]
-        self.state = ProcessState.RUNNING if self._pid else ProcessState.STOPPED
+        self.server = server
+        self.service = LocalProcess(server)
+        self.state = self.service.poll_state()
         self.needs_restart = (
-            bool(self._pid) and server.config.stat().st_mtime_ns > self._start_time_ns()
+            self.state is ProcessState.RUNNING
+            and server.config.stat().st_mtime_ns > self.service.start_time_ns
         )
         self.changed_files = [server.config.name] if self.needs_restart else []
         self.fetch_restart_refusal: Callable[[], str] = str
         """A callback that returns why the server refused to restart, or "" if it did not refuse."""
 
-    def _start_time_ns(self) -> int:
-        return self._lock.stat().st_mtime_ns
-
     def apply_action(self, action: DeployAction) -> None:
-        """Signal the server to reload or restart. A local server needs no files copied."""
-        if action is DeployAction.COPY:
-            return
-        if sys.platform == "win32":  # Only Linux finds a running local server.
-            raise NotImplementedError("Windows has no local servers")
-        if action is DeployAction.RESTART and not _has_signal_handler(self._pid, signal.SIGUSR2):
-            raise DeployError(f"{self.server.name} cannot restart itself: restart it manually")
-        try:
-            if action is DeployAction.RESTART:
-                self._restart_in_place()
-            elif action is DeployAction.RELOAD:
-                for pid in (self._pid, *self._extra_pids):
-                    os.kill(pid, signal.SIGHUP)
-        except OSError as error:
-            raise DeployError(f"cannot signal {self.server.name}: {error.strerror}") from None
-
-    def _restart_in_place(self) -> None:
-        """Send SIGUSR2 and wait until the restarted server has rewritten its lock file."""
-        if sys.platform == "win32":  # Never reached. The type check for Windows needs it.
-            raise NotImplementedError("Windows has no local servers")
-        before_ns = self._start_time_ns()
-        deadline_s = time.monotonic() + _RESTART_TIMEOUT_S
-        os.kill(self._pid, signal.SIGUSR2)
-        while self._start_time_ns() == before_ns and self.poll_state() is ProcessState.RUNNING:
-            if reason := self.fetch_restart_refusal():
-                raise DeployError(f"{self.server.name} refused to restart: {reason}")
-            if time.monotonic() > deadline_s:
-                raise DeployError(f"{self.server.name} did not restart: see its log")
-            time.sleep(_POLL_S)
-
-    def poll_state(self) -> ProcessState:
-        """Return RUNNING if the server's process is alive, and FAILED otherwise.
-
-        This also works across a restart, because the server restarts without changing its PID.
-        """
-        return (
-            ProcessState.FAILED
-            if _read_proc_status(self._pid, "State")[:1] in ("", "Z")
-            else ProcessState.RUNNING
-        )
-
-
-def _find_lock_holder(lock: Path) -> int:
-    """Return the PID of the local process that holds a server's lock file, or 0 if none."""
-    if sys.platform != "linux":
-        return 0
-    with suppress(OSError, ValueError):
-        pid = int(lock.read_text("ascii"))
-        for file in Path(f"/proc/{pid}/fd").iterdir():
-            with suppress(OSError):  # Connections come and go.
-                if file.samefile(lock):
-                    return pid
-    return 0
-
-
-def _read_proc_status(pid: int, field: str) -> str:
-    """Return a field of proc_pid_status(5), or "" if the process no longer exists."""
-    with suppress(OSError):
-        text = Path(f"/proc/{pid}/status").read_text("utf-8", "replace")
-        return next(iter(re.findall(rf"^{field}:\s*(.*)", text, re.M)), "")
-    return ""
-
-
-def _has_signal_handler(pid: int, number: int) -> bool:
-    return bool(int(_read_proc_status(pid, "SigCgt") or "0", 16) >> (number - 1) & 1)
+        """Reload or restart the server, which needs no files copied."""
+        if action is DeployAction.RESTART:
+            self.service.restart(self.fetch_restart_refusal)
+        elif action is DeployAction.RELOAD:
+            self.service.reload()
 
 
 _INSPECT_SCRIPT = """\
@@ -223,13 +143,6 @@ for engine in docker podman-compose; do command -v $engine || :; done | emit eng
     emit container
 [ ! -e {source}/compose.yaml ] || docker --version 2>/dev/null | emit docker
 """
-_CONTAINER_STATUS_ARGS = "inspect --type container --format '{{.State.Status}}' licraft"
-_PROCESS_STATES = {
-    **dict.fromkeys(("active", "reloading", "running"), ProcessState.RUNNING),
-    "activating": ProcessState.STARTING,
-    **dict.fromkeys(("failed", "restarting"), ProcessState.FAILED),
-}
-"""Maps the status words of systemd, Docker and Podman to states. Any other word means stopped."""
 CREATE_USER_COMMAND = (
     "id licraft >/dev/null 2>&1 || useradd --system --user-group --home-dir /var/lib/licraft"
     " --shell /usr/sbin/nologin licraft"
@@ -245,7 +158,7 @@ install -d -g "$group" -m $mode "$directory"
 class InstalledTarget(DeployTarget):
     """A server with its files in /etc/licraft, run by systemd or in a container."""
 
-    is_service = True
+    service: ShellService
 
     def __init__(
         self,
@@ -261,7 +174,7 @@ class InstalledTarget(DeployTarget):
         `shared` is true if another license server runs on the same machine. The unpacked `archive`
         is installed if the machine has no licraft, or if `upgrade` is true.
         """
-        super().__init__(server)
+        self.server = server
         self._shell = shell
         directory = server.config.parent
         if sys.platform == "win32":  # The server would reject paths in Windows syntax.
@@ -295,12 +208,11 @@ class InstalledTarget(DeployTarget):
                 files=" ".join(quote(str(path)) for path in (*inspected, *configs, *units)),
                 program=quote(program),
                 source=_COMPOSE_DIR,
-                running=_CONTAINER_STATUS_ARGS,
+                running=CONTAINER_STATUS_ARGS,
             )
             + (installation.INSPECT_SCRIPT if archive else "")
         )
         has = self._inspection["has"].split()
-        self._unit = self._engine = ""
         if (
             program in has
             or self._inspection["unit:licraft"]
@@ -308,15 +220,16 @@ class InstalledTarget(DeployTarget):
             or (archive and program == PROGRAM and not has)
         ):
             config = self._choose_systemd_unit(unit, own_unit, shared=shared)
+            self.service = SystemdUnit(shell.run, self._unit)
             if archive and self.is_upgradable and (upgrade or program not in has):
                 pending = Installation(Release(archive), shell, self._inspection)
                 self.installation = None if pending.is_complete(self._unit) else pending
         elif has and self._inspection["engines"] and not shared:
-            self._engine = "docker" if "/docker\n" in self._inspection["engines"] else "podman"
+            engine = "docker" if "/docker\n" in self._inspection["engines"] else "podman"
+            is_podman = engine == "podman" or self._inspection["docker"].startswith("podman")
+            self.service = Container(shell.run, engine, is_podman=is_podman)
             config = configs[0]
-            self.state = _PROCESS_STATES.get(
-                self._inspection["container"].strip(), ProcessState.STOPPED
-            )
+            self.state = parse_process_state(self._inspection["container"])
             self._check_no_other_server(config, self.state, server.name)
         else:
             raise DeployError(
@@ -364,12 +277,10 @@ class InstalledTarget(DeployTarget):
         there = self._get_installed_settings(usual)
         has_usual = bool(inspection["unit:licraft"]) and there is not None and there.server == name
         beside = bool(inspection[f"unit:{own_unit}"]) or (shared and not has_usual)
-        state = _PROCESS_STATES.get(inspection["state:licraft"].strip(), ProcessState.STOPPED)
+        state = parse_process_state(inspection["state:licraft"])
         self._check_no_other_server(usual, state, "" if beside else name)
         self._unit = own_unit if beside else "licraft"
-        self.state = _PROCESS_STATES.get(
-            inspection[f"state:{self._unit}"].strip(), ProcessState.STOPPED
-        )
+        self.state = parse_process_state(inspection[f"state:{self._unit}"])
         present = inspection[f"unit:{self._unit}"]
         if text or not present:
             text = text or render_unit(name if beside else "server")
@@ -410,8 +321,9 @@ class InstalledTarget(DeployTarget):
         The files are uploaded under temporary names and then moved into place together. Any
         file that they replace is kept under another name, unless an earlier deployment wrote it.
         """
-        group = _CONTAINER_GROUP if self._engine else "licraft"
-        lines = [] if self._engine else [CREATE_USER_COMMAND]
+        is_container = isinstance(self.service, Container)
+        group = _CONTAINER_GROUP if is_container else "licraft"
+        lines = [] if is_container else [CREATE_USER_COMMAND]
         lines.append("umask 077")
         lines += [f"directory={_REMOTE_DIR}", f"group={group}", _CREATE_DIRECTORY_SCRIPT]
         lines.append(OPEN_DIRECTORY_SCRIPT)
@@ -435,12 +347,20 @@ class InstalledTarget(DeployTarget):
             else:
                 mode = 750 if at in self._executables else 640
                 lines += [f"chown 0:{group} {aside}", f"chmod {mode} {aside}"]
-        stop, then = self._build_service_commands(action)
         if moves:  # After a power failure, a renamed file could otherwise be empty.
             lines.append(f"sync {' '.join(staged.values())} || sync")
         if self.installation:  # First, so that the server keeps running if the switch fails.
             lines.append(self.installation.build_switch_script())
-        output = self._shell.run("\n".join([*lines, *stop, *moves, *then]))
+        if action.starts and self.state is not ProcessState.STOPPED:
+            lines.append(self.service.stop_script)
+        lines += moves
+        if action.starts:
+            lines.append(self.service.start_script)
+        elif action is DeployAction.RELOAD:
+            lines.append(self.service.reload_script)
+        elif not is_container:
+            lines.append("systemctl daemon-reload")
+        output = self._shell.run("\n".join(lines))
         for kept in map(PurePosixPath, re.findall(r"^licraft-kept (.+)$", output, re.M)):
             print_message(f"{self.server.name}: {own_files.describe_kept_file(kept)}")
 
@@ -449,55 +369,6 @@ class InstalledTarget(DeployTarget):
         path = quote(str(self._marker_path))
         content = b64encode(self._marker.encode()).decode()
         self._shell.run(f"printf %s '{content}' | base64 -d > {path}\nchmod 644 {path}")
-
-    def _build_service_commands(self, action: DeployAction) -> tuple[list[str], list[str]]:
-        """Return the shell commands that start, restart or reload the server for `action`.
-
-        The result has two lists: the commands to run before the new files are moved into place, and
-        the commands to run afterward.
-        """
-        unit = self._unit
-        engine = self._engine
-        if engine:
-            compose = "docker compose" if engine == "docker" else "podman-compose"
-            stop = [f"{engine} stop --time 20 licraft"]
-            start = [f"cd {_COMPOSE_DIR}"]
-            # The command `docker` can be Podman too.
-            if engine == "podman" or self._inspection["docker"].startswith("podman"):
-                # This unit starts Podman's containers at boot, if the machine has systemd.
-                start.append("systemctl enable podman-restart || :")
-                compose = f"RESTART_POLICY=always {compose}"
-            start.append(f"{compose} --profile machine up --detach server")
-            # Avoid `docker kill`: with any signal, it keeps the container from starting at boot.
-            reload = [f"{engine} exec licraft sh -c 'kill -HUP 1'"]
-            first = []
-        else:
-            stop = [f"systemctl stop {unit}"]
-            reload = [f"systemctl reload {unit}"]
-            start = [f"systemctl enable --now --no-block {unit}"]
-            first = ["systemctl daemon-reload", f"systemctl reset-failed {unit} 2>/dev/null || :"]
-        match action:
-            case DeployAction.COPY:
-                return [], first[:1]
-            case DeployAction.RELOAD:
-                return [], reload
-        return ([] if self.state is ProcessState.STOPPED else stop), [*first, *start]
-
-    def poll_state(self) -> ProcessState:
-        """Query systemd or the container engine for the server's current state."""
-        ask = (
-            f"{self._engine} {_CONTAINER_STATUS_ARGS}"
-            if self._engine
-            else f"systemctl is-active {self._unit}"
-        )
-        words = self._shell.run(f"{ask} || :").split()
-        return _PROCESS_STATES.get("".join(words[-1:]), ProcessState.STOPPED)
-
-    def read_log_tail(self) -> str:
-        """Return the last lines of the systemd journal or of the container's log."""
-        of_container = f"{self._engine} logs --tail {_LOG_TAIL_LINES} licraft"
-        of_unit = f"journalctl -u {self._unit} -n {_LOG_TAIL_LINES} -o cat"
-        return self._shell.run(f"{of_container if self._engine else of_unit} 2>&1 || :")
 
 
 def _convert_script_to_unix(program: bytes) -> bytes:

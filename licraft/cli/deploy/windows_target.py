@@ -1,4 +1,4 @@
-"""The Windows service that `licraft setup` has installed on this machine, as a deploy target."""
+"""The Windows service that `licraft setup` has installed on this machine, and its files."""
 
 import sys
 import time
@@ -7,10 +7,10 @@ from datetime import UTC, datetime
 
 from licraft.cli.deploy.own_files import InstallRecord, read_file
 from licraft.cli.deploy.root_shell import DeployError
+from licraft.cli.deploy.services import ProcessState, Service
 from licraft.cli.deploy.targets import (
     DeployAction,
     DeployTarget,
-    ProcessState,
     has_startup_change,
 )
 from licraft.provisioning.formed_marker import (
@@ -32,17 +32,48 @@ _INHERITED = 0o644
 _ERROR_SERVICE_LOGON_FAILED = 1069
 _STOP_TIMEOUT_S = 60.0
 _POLL_S = 0.2
-_LOG_TAIL_LINES = 8
 _STATES = {services.RUNNING: ProcessState.RUNNING, services.START_PENDING: ProcessState.STARTING}
+
+
+class WindowsService(Service):
+    """The service in Windows' service control manager. Its refusals are raised as OSError."""
+
+    def __init__(self) -> None:
+        self._log_start = len(read_file(SERVER_LOG) or b"")
+
+    def start(self) -> None:
+        """Start the service."""
+        services.start_service(SERVICE_NAME)
+
+    def stop(self) -> None:
+        """Stop the service if it is running, and wait until it has stopped."""
+        deadline_s = time.monotonic() + _STOP_TIMEOUT_S
+        while (state := services.read_service_state(SERVICE_NAME)) not in (0, services.STOPPED):
+            if time.monotonic() > deadline_s:
+                raise DeployError(f"the service {SERVICE_NAME} does not stop: see {SERVER_LOG}")
+            if state == services.RUNNING:
+                with suppress(OSError):  # It has just begun to stop by itself.
+                    services.control_service(SERVICE_NAME, services.STOP_CONTROL)
+            time.sleep(_POLL_S)  # The service is not a child of this process.
+
+    def poll_state(self) -> ProcessState:
+        """Query the service control manager."""
+        return _STATES.get(services.read_service_state(SERVICE_NAME), ProcessState.STOPPED)
+
+    def read_log(self) -> str:
+        """Return what has been logged since this object was created, or the log was rotated."""
+        log = read_file(SERVER_LOG) or b""
+        return log[self._log_start if len(log) >= self._log_start else 0 :].decode(errors="replace")
 
 
 class WindowsTarget(DeployTarget):
     """A server that runs as this machine's service, with a copy of its files."""
 
-    is_service = True
+    service: WindowsService
 
     def __init__(self, server: ConfiguredServer) -> None:
-        super().__init__(server)
+        self.server = server
+        self.service = WindowsService()
         directory = server.config.parent
         named = server.referenced_files()
         for key, path in list_configured_files(server.settings).items():
@@ -66,17 +97,16 @@ class WindowsTarget(DeployTarget):
         self.needs_restart = has_startup_change(before, read_text(server.config), CONFIG_DIR)
         self._marker_path = CONFIG_DIR / format_marker_name(server.settings)
         self.has_current_marker = read_file(self._marker_path) == self._marker.encode()
-        self.state = self.poll_state()
+        self.state = self.service.poll_state()
 
     def apply_action(self, action: DeployAction) -> None:
         """Install the changed files, and begin `action`."""
-        starts = action in (DeployAction.START, DeployAction.RESTART)
         try:
-            if starts:
-                stop_service()
+            if action.starts:
+                self.service.stop()
             self._record.write(self._files, _INHERITED)
-            if starts:
-                services.start_service(SERVICE_NAME)
+            if action.starts:
+                self.service.start()
             elif action is DeployAction.RELOAD:
                 services.control_service(SERVICE_NAME, services.RELOAD_CONTROL)
         except OSError as error:
@@ -88,24 +118,3 @@ class WindowsTarget(DeployTarget):
     def install_marker(self) -> None:
         """Record next to the configuration, where the server cannot write, that it has data."""
         write_atomically(self._marker_path, self._marker.encode(), _INHERITED)
-
-    def poll_state(self) -> ProcessState:
-        """Ask the service control manager for the server's state."""
-        return _STATES.get(services.read_service_state(SERVICE_NAME), ProcessState.STOPPED)
-
-    def read_log_tail(self) -> str:
-        """Return the last lines of the service's log."""
-        lines = (read_file(SERVER_LOG) or b"").decode(errors="replace").splitlines()
-        return "\n".join(lines[-_LOG_TAIL_LINES:])
-
-
-def stop_service() -> None:
-    """Stop the service if it is running, and wait until it has stopped."""
-    deadline_s = time.monotonic() + _STOP_TIMEOUT_S
-    while (state := services.read_service_state(SERVICE_NAME)) not in (0, services.STOPPED):
-        if time.monotonic() > deadline_s:
-            raise DeployError(f"the service {SERVICE_NAME} does not stop: see {SERVER_LOG}")
-        if state == services.RUNNING:
-            with suppress(OSError):  # It has just begun to stop by itself.
-                services.control_service(SERVICE_NAME, services.STOP_CONTROL)
-        time.sleep(_POLL_S)  # The service is not a child of this process.

@@ -34,6 +34,13 @@ from licraft.cli.setup import (
     recovery,
     summary,
 )
+from licraft.cli.setup.installers import (
+    Installer,
+    SystemInstaller,
+    choose_installer,
+    list_system_server_files,
+    move_data_to_system,
+)
 from licraft.cli.setup.layout import (
     DEFAULT_KEEP_DAYS,
     SINGLE_SERVER_TTL_S,
@@ -46,13 +53,6 @@ from licraft.cli.setup.layout import (
     stage_directory,
 )
 from licraft.cli.setup.programs import capture_command, find_own_command
-from licraft.cli.setup.services import (
-    Service,
-    SystemService,
-    choose_service,
-    list_system_server_files,
-    move_data_to_system,
-)
 from licraft.cli.setup.takeover import MOVING_SUFFIX, take_over_pool
 from licraft.cli.setup.uninstall import uninstall
 from licraft.config.settings import MAX_CLIENT_URLS
@@ -273,8 +273,8 @@ def setup(
             if is_daily:
                 daily.run_daily_job(layout)
             elif is_uninstall:
-                service = _choose_service(layout)
-                uninstall(layout, service, delete_backups=delete_backups, yes=options.yes)
+                installer = _choose_installer(layout)
+                uninstall(layout, installer, delete_backups=delete_backups, yes=options.yes)
             else:
                 _set_up(layout, options)
         if sys.platform == "win32" and is_uninstall:
@@ -284,10 +284,10 @@ def setup(
         raise CommandError(f"{reason}; fix that, and repeat setup") from None
 
 
-def _choose_service(layout: Layout) -> Service:
+def _choose_installer(layout: Layout) -> Installer:
     if sys.platform == "win32":
-        return windows.WindowsService(layout)
-    return choose_service(layout)
+        return windows.WindowsInstaller(layout)
+    return choose_installer(layout)
 
 
 def _validate_options(options: _Options, layout: Layout) -> None:
@@ -316,24 +316,24 @@ def _set_up(layout: Layout, options: _Options) -> None:
     if options.backup_dir:
         options.backup_dir.mkdir(0o700, parents=True, exist_ok=True)
         tempfile.TemporaryFile(dir=options.backup_dir).close()
-    service = _choose_service(layout)
-    service.require_replaceable_program()
+    installer = _choose_installer(layout)
+    installer.require_replaceable_program()
     if problem := find_numpy_problem():
         print_message(problem)
     if options.restore:
         wait_s = None if options.now else options.ttl_s or 0.0
         recovery.restore_files(
             layout,
-            service,
+            installer,
             options.restore,
             options.addresses,
             wait_s,
             yes=options.yes,
             adds_vendor_keys=bool(keys),
         )
-    service.is_fresh = bool(options.restore) or not layout.has_pool
+    installer.is_fresh = bool(options.restore) or not layout.has_pool
     remaining = []
-    if not service.is_fresh:
+    if not installer.is_fresh:
         remaining += installed_changes.adopt_edited_files(layout)
     if layout.has_pool or _adopt_existing_pool(layout, options):
         summary.assume_handed_over(layout.pool)
@@ -346,20 +346,20 @@ def _set_up(layout: Layout, options: _Options) -> None:
     remaining += _apply_options(layout, options)
     remaining += outbound.save_settings(read_own_server(layout.pool), route)
     _add_vendors(layout, options, bundled, keys[len(bundled) :])
-    if isinstance(service, SystemService):
+    if isinstance(installer, SystemInstaller):
         move_data_to_system(read_own_server(layout.pool))
     with installed_changes.keep_directory_mode(layout, remaining):
         # A server with an expired certificate could not be reached after it starts.
         with suppress(DeployError):
             daily.renew_if_due(layout, remaining)
         with outbound.hide_proxy_variables():
-            service.start()
+            installer.install()
         recovery.restore_state(layout, options.ttl_s, now=options.now)
         if options.ttl_s:
             capture_command(set_pool, "--ttl", f"{options.ttl_s:g}", "--dir", layout.pool)
         growth.shorten_default_ttl(layout.pool)
-        if service.has_timer:
-            daily.expect_daily_backups(layout.pool, even_if_turned_off=service.is_fresh)
+        if installer.has_timer:
+            daily.expect_daily_backups(layout.pool, even_if_turned_off=installer.is_fresh)
         earlier_hosts = [earlier.host, *pool_contents.list_client_hosts(earlier)]
         remaining += firewall.open_port(layout, earlier_hosts, is_requested=bool(options.firewall))
         problems = outbound.check_license_updates(layout.pool)
@@ -368,7 +368,7 @@ def _set_up(layout: Layout, options: _Options) -> None:
     backup = daily.back_up(layout, quiet=True)
     if (view := ManagedPool(layout.pool, None).view) is None:
         raise DeployError("the server has stopped responding: repeat setup")
-    remaining += dict.fromkeys(service.remaining)
+    remaining += dict.fromkeys(installer.remaining)
     if backup.stat().st_dev == layout.pool.stat().st_dev:
         remaining.append(
             "The backups are on the server's own disk. Copy them elsewhere regularly, or repeat "
@@ -385,7 +385,7 @@ def _set_up(layout: Layout, options: _Options) -> None:
         if alert.code == "disk_full"
     ]
     summary.Summary(layout, view, verbose=options.verbose).print(
-        service, output, remaining, problems
+        installer, output, remaining, problems
     )
 
 

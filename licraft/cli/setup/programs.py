@@ -50,6 +50,13 @@ def require_success(*words: str) -> None:
         raise DeployError(f"`{join_command(words)}` failed: {' '.join(result.stderr.split())}")
 
 
+def run_script(script: str) -> str:
+    """Run a shell script and return its output, or raise DeployError."""
+    if (result := run_program("sh", "-ec", script)).returncode:
+        raise DeployError(" ".join(result.stderr.split()) or f"`{script}` failed")
+    return result.stdout
+
+
 def run_command(command: click.Command, *arguments: object) -> None:
     """Run another licraft command in this process."""
     command.main([*map(str, arguments)], f"licraft {command.name}", standalone_mode=False)

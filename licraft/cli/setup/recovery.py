@@ -19,6 +19,7 @@ from licraft.cli.common.terminal.errors import CommandError
 from licraft.cli.common.terminal.output import join_names, print_message, sanitize_for_terminal
 from licraft.cli.deploy import own_files
 from licraft.cli.deploy.managed_pool import ManagedPool
+from licraft.cli.setup.installers import Installer, copy_data
 from licraft.cli.setup.layout import (
     SYSTEM_CONFIG_DIR,
     SYSTEM_DATA_DIR,
@@ -31,7 +32,6 @@ from licraft.cli.setup.layout import (
 )
 from licraft.cli.setup.network import describe_foreign_host
 from licraft.cli.setup.programs import capture_command, run_command
-from licraft.cli.setup.services import Service, copy_data
 from licraft.cli.setup.takeover import distrust_pool_directory
 from licraft.config.addresses import parse_address
 from licraft.config.loading import load_settings
@@ -58,7 +58,7 @@ _SEVERAL_SERVERS = "the pool has several servers: recover it as in docs/operate/
 
 def restore_files(
     layout: Layout,
-    service: Service,
+    installer: Installer,
     source: Path,
     addresses: Sequence[str],
     wait_s: float | None,
@@ -108,16 +108,16 @@ def restore_files(
         _reset_record(layout, staged, name, str(file) if backup else "")
         _renew_expired_ca(staged)
         _set_damaged_files_aside(layout.pool)
-        service.stop()
+        installer.stop_server()
         server = read_own_server(staged)
         if backup is None and wait_s is not None:
             _wait_for_old_seats(chosen, chooser.found, server.settings, wait_s)
         if layout.is_system:
             _set_data_aside(SYSTEM_DATA_DIR)
         if backup is None:
-            _set_data_aside(service.locate_data(server))
-            copy_data(file / cold.DATA_DIR, service.locate_data(server))
-            write_restore_mark(service.locate_data(server), chosen.time.timestamp(), time.time())
+            _set_data_aside(installer.locate_data(server))
+            copy_data(file / cold.DATA_DIR, installer.locate_data(server))
+            write_restore_mark(installer.locate_data(server), chosen.time.timestamp(), time.time())
             click.echo(f"restored the pool {server.settings.pool} from the backup of its files")
 
 

@@ -11,11 +11,11 @@ from cryptography.hazmat.primitives.hashes import SHA256
 
 from licraft.cli.common.terminal.next_steps import NextStep, print_next_steps
 from licraft.cli.setup.handover import REQUEST_SUFFIX
+from licraft.cli.setup.installers import Installer
 from licraft.cli.setup.layout import Layout, read_own_server, read_record
 from licraft.cli.setup.outbound import describe_proxy
 from licraft.cli.setup.pool_contents import read_vendor_keys
 from licraft.cli.setup.programs import find_own_command
-from licraft.cli.setup.services import Service
 from licraft.licensing.quoting import one_line
 from licraft.offline.connection_file import SUFFIX
 from licraft.provisioning.directory_connection import read_directory_connection
@@ -71,13 +71,13 @@ class Summary:
         self._setup = f"{self._licraft} {' '.join(layout.setup_arguments)}"
 
     def print(
-        self, service: Service, output: Path, advice: Sequence[str], problems: Sequence[str]
+        self, installer: Installer, output: Path, advice: Sequence[str], problems: Sequence[str]
     ) -> None:
         """Print the summary. `advice` is given once, and `problems` until they are fixed."""
         settings = self._server.settings
         urls = settings.client_urls or [settings.own_server_entry.api]
         click.echo(f"\nThe license server is running at {' and '.join(urls)}")
-        for label, text in self._list_settings(service):
+        for label, text in self._list_settings(installer):
             if self._is_new(label, text):
                 click.echo(f"  {label:<13}{text}")
         if steps := [*self._list_license_steps(output), *self._list_desktop_steps(output)]:
@@ -96,12 +96,14 @@ class Summary:
         self._shown.append(digest)
         return digest not in self._known
 
-    def _list_settings(self, service: Service) -> Iterator[tuple[str, str]]:
+    def _list_settings(self, installer: Installer) -> Iterator[tuple[str, str]]:
         record = self._record
         settings = self._server.settings
         yield "Pool", f"{self._view.pool}, in {self._layout.pool}"
-        yield "Service", service.description
-        days = f"daily, kept for {record.keep_days} days" if service.has_timer else "not scheduled"
+        yield "Service", installer.description
+        days = (
+            f"daily, kept for {record.keep_days} days" if installer.has_timer else "not scheduled"
+        )
         yield "Backups", f"{record.backup_dir or self._layout.backups}, {days}"
         yield "Vendor keys", ", ".join(key.fingerprint for key in self._keys) or "none"
         urls = ", ".join(sorted({one_line(key.updates_url) for key in self._keys} - {""}))

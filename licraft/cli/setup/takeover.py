@@ -12,9 +12,9 @@ import click
 from licraft.cli.common.terminal.errors import CommandError
 from licraft.cli.common.terminal.messages import print_message
 from licraft.cli.deploy import own_files
+from licraft.cli.setup.installers import remove_user_units, stop_local_server
 from licraft.cli.setup.layout import SYSTEM_LAYOUT, Layout, read_record, stage_directory
 from licraft.cli.setup.pool_contents import read_config_key, set_config_key
-from licraft.cli.setup.services import remove_user_units, stop_local_server
 from licraft.provisioning.pool_directory import (
     SSH_LOGIN_FILE,
     list_configuration_files,

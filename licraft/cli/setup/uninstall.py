@@ -25,6 +25,15 @@ from licraft.cli.common.terminal.output import print_message
 from licraft.cli.deploy import own_files
 from licraft.cli.deploy.installation import PREFIX, PROGRAM
 from licraft.cli.setup import daily, firewall, handover, units
+from licraft.cli.setup.installers import (
+    LOG_SUFFIX,
+    SYSTEM_UNIT_DIR,
+    WRAPPER_HEADER,
+    Installer,
+    delete_units,
+    remove_user_units,
+    stop_local_server,
+)
 from licraft.cli.setup.layout import (
     SYSTEM_CONFIG_DIR,
     SYSTEM_DATA_DIR,
@@ -35,15 +44,6 @@ from licraft.cli.setup.layout import (
     read_record,
 )
 from licraft.cli.setup.programs import run_program
-from licraft.cli.setup.services import (
-    LOG_SUFFIX,
-    SYSTEM_UNIT_DIR,
-    WRAPPER_HEADER,
-    Service,
-    delete_units,
-    remove_user_units,
-    stop_local_server,
-)
 from licraft.config.loading import load_settings
 from licraft.core.pool.audit import MAX_RECENT_RECORDS
 from licraft.errors import LicraftError
@@ -68,7 +68,7 @@ _SYSTEM_CONFIG = SYSTEM_CONFIG_DIR / "server.yaml"
 _FAILURES = (OSError, LicraftError, click.ClickException)
 
 
-def uninstall(layout: Layout, service: Service, *, delete_backups: bool, yes: bool) -> None:
+def uninstall(layout: Layout, installer: Installer, *, delete_backups: bool, yes: bool) -> None:
     """Stop the server, and remove its service, files, account and firewall rule."""
     if not layout.has_pool:
         raise CommandError(f"there is no {layout.pool}, so setup has nothing to uninstall here")
@@ -82,13 +82,13 @@ def uninstall(layout: Layout, service: Service, *, delete_backups: bool, yes: bo
             f"without the license server of {settings.pool}, applications lose their seats"
             + (", and your licenses can never be used again" if delete_backups else "")
         )
-    _Uninstaller(layout, service).run(delete_backups=delete_backups)
+    _Uninstaller(layout, installer).run(delete_backups=delete_backups)
 
 
 class _Uninstaller:
-    def __init__(self, layout: Layout, service: Service) -> None:
+    def __init__(self, layout: Layout, installer: Installer) -> None:
         self._layout = layout
-        self._service = service
+        self._installer = installer
         self._server = read_own_server(layout.pool)
         self._record = read_record(layout.pool)
         self._backups = Path(self._record.backup_dir or layout.backups)
@@ -106,7 +106,7 @@ class _Uninstaller:
         layout = self._layout
         reason = "" if delete_backups else self._make_last_backup()
         if self._has_system_service or not layout.is_system:
-            self._service.stop()
+            self._installer.stop_server()
         stop_local_server(layout.pool)
         is_saved = not reason or self._make_cold_backup(reason)
         firewall.close_port(self._record)
@@ -137,7 +137,7 @@ class _Uninstaller:
         own_files.print_other_files(
             path for path in others if delete_backups or self._backups not in path.parents
         )
-        if not self._service.has_timer:
+        if not self._installer.has_timer:
             click.echo("If you have added lines for licraft with `crontab -e`, remove them.")
         if is_saved and not delete_backups:
             click.echo(

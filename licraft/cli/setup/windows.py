@@ -18,9 +18,9 @@ from licraft.cli.common.terminal.errors import CommandError
 from licraft.cli.common.terminal.messages import is_stderr_terminal, print_message
 from licraft.cli.deploy import own_files, windows_target
 from licraft.cli.deploy.release import Release, ReleaseInfo
+from licraft.cli.setup.installers import Installer, is_newer
 from licraft.cli.setup.layout import read_own_server, read_record
 from licraft.cli.setup.programs import require_success, run_program
-from licraft.cli.setup.services import Service, is_newer
 from licraft.provisioning import windows_layout as paths
 from licraft.provisioning.archive import RELEASE_FILE, find_own_archive
 from licraft.util.atomic_files import TEMPORARY_SUFFIX, write_atomically
@@ -136,13 +136,12 @@ def _require_trusted_owner(path: Path) -> None:
         )
 
 
-class WindowsService(Service):
-    """A service with its own account, which runs from a copy of the archive."""
+class WindowsInstaller(Installer):
+    """Installs a service with its own account, which runs from a copy of the archive."""
 
     description = f"Windows service `{paths.SERVICE_NAME}`, starts at boot"
-    _log_start = 0
 
-    def start(self) -> None:
+    def install(self) -> None:
         """Install licraft unless the machine has a later version, and deploy."""
         start_type = self._choose_start_type()
         before = _CURRENT.read_text("utf-8") if _CURRENT.exists() else ""
@@ -160,9 +159,8 @@ class WindowsService(Service):
             paths.SERVICE_NAME, "Floating-license server", command, start_type
         )
         write_atomically(_CURRENT, release.encode(), 0o644)
-        self._log_start = len(self._read_whole_log())
         is_outdated = self._fetch_running_version() != version
-        self._deploy(restart=is_outdated or release != before)
+        self._deploy(self._create_service(), restart=is_outdated or release != before)
         self._mark_pool_directory()
         daily = f'/d /c ""{_LAUNCHER}" setup --daily >"{paths.DAILY_LOG}" 2>&1"'
         self.has_timer = self._schedule_task(_DAILY_TASK, find_system_program("cmd"), daily)
@@ -227,7 +225,7 @@ class WindowsService(Service):
             if _hash(archive / name) != own.checksums[name]:
                 raise CommandError(f"{archive / name} is damaged: download the ZIP file again")
         if missing and own.name == current:
-            self.stop()
+            self.stop_server()
         names = [*missing, *own.unlisted_files]
         for directory in {(target / name).parent for name in names}:
             directory.mkdir(parents=True, exist_ok=True)
@@ -250,18 +248,8 @@ class WindowsService(Service):
             except OSError as error:
                 self.remaining.append(f"Let only administrators read {path}: {error.strerror}")
 
-    def stop(self) -> None:
-        """Stop the service if it is running."""
-        windows_target.stop_service()
-
-    def _read_log(self) -> str:
-        log = self._read_whole_log()
-        return log[self._log_start if len(log) >= self._log_start else 0 :].decode(errors="replace")
-
-    def _read_whole_log(self) -> bytes:
-        with suppress(OSError):
-            return paths.SERVER_LOG.read_bytes()
-        return b""
+    def _create_service(self) -> windows_target.WindowsService:
+        return windows_target.WindowsService()
 
 
 def remove_service() -> None:

@@ -14,8 +14,8 @@ from support.polling import wait_for
 from support.real.desktop import Vendor, environment_with_home, run_application
 from support.real.foreign_files import add_foreign_files, list_files, list_missing
 
+from licraft.cli.setup.installers import stop_local_server
 from licraft.cli.setup.layout import Layout, read_own_server
-from licraft.cli.setup.services import stop_local_server
 from licraft.daemon.child_processes import build_run_command
 from licraft.offline.connection_file import read_connection
 from licraft.provisioning.external_certificates import read_certificates

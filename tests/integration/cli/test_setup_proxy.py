@@ -11,9 +11,9 @@ from support.external.notifications import self_signed
 from support.network.loopback import free_ports, is_free
 from support.real.desktop import environment_with_home
 
+from licraft.cli.setup.installers import stop_local_server
 from licraft.cli.setup.layout import Layout, read_own_server, read_record
 from licraft.cli.setup.pool_contents import read_config_key, set_config_key
-from licraft.cli.setup.services import stop_local_server
 from licraft.provisioning.pool_files import PEER_PORT_OFFSET
 
 pytestmark = pytest.mark.gate

@@ -31,8 +31,8 @@ from licraft.cli.backup.contents import read_backup
 from licraft.cli.backup.retention import TIME_FORMAT
 from licraft.cli.backup.verification import read_stopped_server
 from licraft.cli.main import cli
+from licraft.cli.setup.installers import stop_local_server
 from licraft.cli.setup.layout import Layout
-from licraft.cli.setup.services import stop_local_server
 from licraft.provisioning.pool_files import PEER_PORT_OFFSET
 from released.data import unpack
 from released.upgrade_fixtures import RELEASES, install_release

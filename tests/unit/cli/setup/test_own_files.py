@@ -11,7 +11,7 @@ from support.real.foreign_files import add_foreign_files, list_files, list_missi
 
 from licraft.cli.deploy import own_files
 from licraft.cli.setup import units
-from licraft.cli.setup.services import delete_units
+from licraft.cli.setup.installers import delete_units
 from licraft.provisioning.pool_directory import read_servers
 from licraft.provisioning.pool_files import PlannedPool, plan_local_servers, write_new_pool_files
 

@@ -13,9 +13,9 @@ from support.network.loopback import free_ports
 
 from licraft.cli.main import cli
 from licraft.cli.setup import command
+from licraft.cli.setup.installers import is_newer
 from licraft.cli.setup.layout import Layout, read_own_server
 from licraft.cli.setup.pool_contents import create_pool, read_vendor_keys
-from licraft.cli.setup.services import is_newer
 from licraft.licensing.keys import generate, write_keys
 from licraft.provisioning import machine_directory
 from licraft.provisioning.pool_files import PlannedServer

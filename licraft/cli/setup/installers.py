@@ -1,15 +1,12 @@
-"""The ways to run the server on Linux: as a system service, as a user service, or detached."""
+"""What setup installs on Linux: a system service, a user service, or a background process."""
 
-import os
 import re
 import shlex
 import shutil
-import signal
-import subprocess
 import sys
 import time
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from pathlib import Path
 
@@ -19,7 +16,8 @@ from licraft.cli.deploy import own_files
 from licraft.cli.deploy.deployment import Deployment
 from licraft.cli.deploy.installation import PREFIX, PROGRAM
 from licraft.cli.deploy.managed_pool import ManagedPool
-from licraft.cli.deploy.targets import DeployError, LocalTarget, ProcessState
+from licraft.cli.deploy.root_shell import DeployError
+from licraft.cli.deploy.services import LocalProcess, ProcessState, Service, SystemdUnit
 from licraft.cli.setup import units
 from licraft.cli.setup.checks import raise_logged_problem
 from licraft.cli.setup.installed_changes import INSTALLED_CONFIG, keep_permissions
@@ -31,7 +29,7 @@ from licraft.cli.setup.layout import (
     read_record,
     sync_tree,
 )
-from licraft.cli.setup.programs import find_own_command, require_success, run_program
+from licraft.cli.setup.programs import find_own_command, require_success, run_program, run_script
 from licraft.config.addresses import is_loopback
 from licraft.daemon.data_guard import DataGuard
 from licraft.provisioning.archive import find_own_archive
@@ -55,11 +53,12 @@ _TIMEOUT_S = 120.0
 _POLL_S = 0.2
 
 
-class Service(ABC):
-    """A way to run this machine's server and its daily job."""
+class Installer(ABC):
+    """Installs this machine's program, service and daily job."""
 
     description: str
     has_timer = True
+    _has_service_manager = True
     is_fresh = False
     """Whether this run has created, restored or first installed the server."""
 
@@ -67,30 +66,29 @@ class Service(ABC):
         self._layout = layout
         self.remaining: list[str] = []
         """What the administrator still has to do."""
-        self._started_s = time.time()
         self._scope = "--system" if layout.is_system else "--user"
 
     @abstractmethod
-    def start(self) -> None:
+    def install(self) -> None:
         """Start the server, or make the running one use the current files and program."""
 
-    def require_replaceable_program(self) -> None:  # noqa: B027  # Most services can switch.
-        """Raise CommandError if `start` would leave an older licraft in service."""
+    def require_replaceable_program(self) -> None:  # noqa: B027  # Most installers can switch.
+        """Raise CommandError if `install` would leave an older licraft in service."""
 
-    def stop(self) -> None:
-        """Stop the server if it is running."""
+    def stop_server(self) -> None:
+        """Stop the service, and a server that runs from the pool directory without it."""
+        if self._has_service_manager:
+            self._create_service().stop()
         stop_local_server(self._layout.pool)
 
-    def locate_data(self, server: ConfiguredServer) -> Path:
-        """Return the data directory with which this service runs the server."""
-        return SYSTEM_DATA_DIR
+    def _create_service(self) -> Service:
+        """Return the service that the operating system manages. Its log begins now."""
+        user = not self._layout.is_system
+        return SystemdUnit(run_script, units.SERVER_UNIT, user=user, since_s=time.time())
 
-    def _read_log(self) -> str:
-        """Return what the server has logged since setup started it."""
-        since = f"--since=@{self._started_s:.6f}"
-        return run_program(
-            "journalctl", self._scope, "-u", units.SERVER_UNIT, since, "-o", "cat"
-        ).stdout
+    def locate_data(self, server: ConfiguredServer) -> Path:
+        """Return the data directory with which the installed server runs."""
+        return SYSTEM_DATA_DIR
 
     def _write_units(self, directory: Path, files: Mapping[str, str]) -> None:
         """Write units, and keep the administrator's edits, masks and permissions."""
@@ -160,13 +158,12 @@ class Service(ABC):
         record.enabling = False
         record.save(self._layout.pool)
 
-    def _deploy(self, *, restart: bool = False, upgrade: bool = False) -> None:
+    def _deploy(self, service: Service, *, restart: bool = False, upgrade: bool = False) -> None:
         own = [read_own_server(self._layout.pool).name]  # Setup has adopted its usable edits.
         pool = ManagedPool(self._layout.pool, None)
         deployment = Deployment(pool, upgrade=upgrade, overwrite=own)
-        deployment.check_start = lambda _: raise_logged_problem(self._layout, self._read_log())
+        deployment.check_start = lambda _: raise_logged_problem(self._layout, service.read_log())
         deployment.checks_cpu = False  # Setup has done that.
-        self._started_s = time.time()
         deployment.run(start=True, restart=restart)
         if deployment.partly_reloaded:
             raise DeployError("some files were not loaded: fix them, and repeat setup")
@@ -183,12 +180,12 @@ class Service(ABC):
         return view.version if view else ""
 
 
-class SystemService(Service):
-    """The sandboxed service that `licraft deploy` installs."""
+class SystemInstaller(Installer):
+    """Installs the sandboxed service that `licraft deploy` manages."""
 
     description = "systemd service `licraft`, starts at boot"
 
-    def start(self) -> None:
+    def install(self) -> None:
         """Install licraft unless the machine has a later version, and deploy."""
         server = read_own_server(self._layout.pool)
         enabled = self._list_units_to_enable(is_deployed=INSTALLED_CONFIG.exists())
@@ -200,6 +197,7 @@ class SystemService(Service):
         try:
             with keep_permissions(server, self.remaining):
                 self._deploy(
+                    self._create_service(),
                     restart=has_moved or self._fetch_running_version() not in ("", installed),
                     upgrade=_is_upgrade(installed),
                 )
@@ -211,12 +209,6 @@ class SystemService(Service):
         require_success("systemctl", "daemon-reload")
         self._enable_units(enabled)
         run_program("sync", "-f", str(SYSTEM_UNIT_DIR), PROGRAM)
-
-    def stop(self) -> None:
-        """Stop the service, and a server that runs from the pool directory."""
-        super().stop()
-        if not run_program("systemctl", "cat", units.SERVER_UNIT).returncode:
-            require_success("systemctl", "stop", units.SERVER_UNIT)
 
     def require_replaceable_program(self) -> None:
         """An installation by pip replaces only the script that leads to another one."""
@@ -258,14 +250,14 @@ class SystemService(Service):
         return wrapper != before
 
 
-class DetachedProcess(Service):
-    """A background process that runs from the pool directory until the machine shuts down."""
+class BackgroundInstaller(Installer):
+    """Starts a process that runs from the pool directory until the machine shuts down."""
 
     description = "background process, does not start at boot"
     has_timer = False
-    _log_start: int | None = None
+    _has_service_manager = False
 
-    def start(self) -> None:
+    def install(self) -> None:
         """Start the server, and restart it if it runs an older or a deleted installation."""
         directory = self._layout.pool
         server = read_own_server(directory)
@@ -276,15 +268,15 @@ class DetachedProcess(Service):
             version = _read_version(record.program)
         is_kept = bool(record.program and version) and not is_newer(licraft.__version__, version)
         if not is_kept or self._fetch_running_version() != version:
-            self.stop()
+            self.stop_server()
         record.program = record.program if is_kept else own
         record.save(directory)
-        was_running = _is_running(server)
+        was_running = LocalProcess(server).poll_state() is ProcessState.RUNNING
         # A detached server that waits for its data could not be found and stopped later.
         raise_logged_problem(self._layout, DataGuard(server.config, server.settings).explain_wait())
-        self._launch(server, record.program)
+        service = self._launch(server, record.program)
         if was_running:
-            self._deploy()
+            self._deploy(service)
         self.remaining.append(
             f"Do not move or delete {Path(record.program[0]).parents[1]}: the server runs from it."
         )
@@ -293,7 +285,7 @@ class DetachedProcess(Service):
         """Return the configuration's own data directory."""
         return server.settings.data_dir
 
-    def _launch(self, server: ConfiguredServer, program: list[str]) -> None:
+    def _launch(self, server: ConfiguredServer, program: list[str]) -> Service:
         again = shlex.join([*program, *self._layout.setup_arguments])
         self.remaining.append(
             "systemd is not available, so nothing starts the server at boot, backs it up or renews "
@@ -302,68 +294,44 @@ class DetachedProcess(Service):
         )
         log = self._layout.pool.with_suffix(LOG_SUFFIX)
         log.touch(0o600)
-        self._log_start = log.stat().st_size
-        if _is_running(server):
+        service = LocalProcess(server, program, log)
+        self._start_unless_running(server, service, str(log))
+        return service
+
+    def _start_unless_running(self, server: ConfiguredServer, service: Service, log: str) -> None:
+        if service.poll_state() is ProcessState.RUNNING:
             return
-        with log.open("ab") as output:
-            process = subprocess.Popen(
-                [*program, "run", "--config", str(server.config)],
-                stdin=subprocess.DEVNULL,
-                stdout=output,
-                stderr=output,
-                cwd="/",
-                start_new_session=True,
-            )
-        self._wait_until_serving(server, lambda: process.poll() is not None, str(log))
-
-    def _read_log(self) -> str:
-        if self._log_start is None:
-            return super()._read_log()
-        with self._layout.pool.with_suffix(LOG_SUFFIX).open("rb") as log:
-            log.seek(self._log_start)
-            return log.read().decode(errors="replace")
-
-    def _wait_until_serving(
-        self, server: ConfiguredServer, has_exited: Callable[[], bool], log: str
-    ) -> None:
+        self.stop_server()
+        service.start()
         pool = ManagedPool(self._layout.pool, None)
         deadline_s = time.monotonic() + _TIMEOUT_S
-        while not has_exited() and time.monotonic() < deadline_s:
+        while service.poll_state() is not ProcessState.FAILED and time.monotonic() < deadline_s:
             view = pool.fetch_pool_status(server)
             if view and view.pool_key and view.state not in ("starting", "no_quorum"):
                 return
-            raise_logged_problem(self._layout, self._read_log())
+            raise_logged_problem(self._layout, service.read_log())
             time.sleep(_POLL_S)  # A starting server can only be polled.
-        raise_logged_problem(self._layout, self._read_log())
+        raise_logged_problem(self._layout, service.read_log())
         raise DeployError(f"the server did not start: see {log}")
 
 
-class UserService(DetachedProcess):
-    """A service of the user's own systemd, which runs from the pool directory."""
+class UserInstaller(BackgroundInstaller):
+    """Installs a service of the user's own systemd, which runs from the pool directory."""
 
     description = "systemd user service `licraft`, starts at boot"
     has_timer = True
+    _has_service_manager = True
 
-    def stop(self) -> None:
-        """Stop the service, or a server that was started without it."""
-        run_program("systemctl", "--user", "stop", units.SERVER_UNIT)
-        super().stop()
-
-    def _launch(self, server: ConfiguredServer, program: list[str]) -> None:
+    def _launch(self, server: ConfiguredServer, program: list[str]) -> Service:
         files = units.render_daily_units([*program, *self._layout.setup_arguments, "--daily"])
         command = [*program, "run", "--config", str(server.config)]
         files[units.SERVER_UNIT] = units.render_user_server(command)
         enabled = self._list_units_to_enable()
         self._write_units(Path.home() / USER_UNIT_DIR, files)
-        systemctl = ("systemctl", "--user")
-        require_success(*systemctl, "daemon-reload")
-        if run_program(*systemctl, "is-active", units.SERVER_UNIT).returncode:
-            self.stop()
-        self._started_s = time.time()
+        require_success("systemctl", "--user", "daemon-reload")
+        service = self._create_service()
+        self._start_unless_running(server, service, "`journalctl --user -u licraft`")
         self._enable_units(enabled, "--no-block")
-        if units.SERVER_UNIT not in enabled:
-            require_success(*systemctl, "start", "--no-block", units.SERVER_UNIT)
-        self._wait_until_serving(server, lambda: False, "`journalctl --user -u licraft`")
         user = str(read_user_id())
         run_program("loginctl", "--no-ask-password", "enable-linger", user)
         if "=yes" not in run_program("loginctl", "show-user", user, "-p", "Linger").stdout:
@@ -373,16 +341,17 @@ class UserService(DetachedProcess):
                 f"an administrator run:\nsudo loginctl enable-linger {user}"
             )
         run_program("sync", "-f", str(Path.home()), program[0], "/var/lib")
+        return service
 
 
-def choose_service(layout: Layout) -> Service:
+def choose_installer(layout: Layout) -> Installer:
     """Return the best way to run the server that this machine and user allow."""
     if layout.is_system and list_system_server_files():
-        return SystemService(layout)
+        return SystemInstaller(layout)
     probe = run_program("systemctl", "--system" if layout.is_system else "--user", "daemon-reload")
     if probe.returncode or "ignoring" in probe.stderr:  # In a chroot, it succeeds with a warning.
-        return DetachedProcess(layout)
-    return SystemService(layout) if layout.is_system else UserService(layout)
+        return BackgroundInstaller(layout)
+    return SystemInstaller(layout) if layout.is_system else UserInstaller(layout)
 
 
 def list_system_server_files() -> list[Path]:
@@ -415,26 +384,10 @@ def _read_version(program: list[str]) -> str:
     return "".join(re.findall(r"version (\S+)", run_program(*program, "--version").stdout)[:1])
 
 
-def _is_running(server: ConfiguredServer) -> bool:
-    return LocalTarget(server).state is ProcessState.RUNNING
-
-
 def stop_local_server(directory: Path) -> None:
     """Stop this machine's server if it runs directly from a pool directory."""
-    if not list_configuration_files(directory):
-        return
-    server = read_own_server(directory)
-    target = LocalTarget(server)
-    if target.state is not ProcessState.RUNNING:
-        return
-    pid = int((server.settings.data_dir / LOCK_NAME).read_text("ascii"))
-    with suppress(ProcessLookupError):
-        os.kill(pid, signal.SIGTERM)
-    deadline_s = time.monotonic() + _TIMEOUT_S
-    while target.poll_state() is ProcessState.RUNNING:
-        if time.monotonic() > deadline_s:
-            raise DeployError(f"the server does not stop: end process {pid}, and repeat setup")
-        time.sleep(_POLL_S)  # It is not a child of this process.
+    if list_configuration_files(directory):
+        LocalProcess(read_own_server(directory)).stop()
 
 
 def remove_user_units(home: Path, user: Account | None = None) -> None:
