@@ -63,7 +63,7 @@ _ALERT_STEPS = {
     "api.tls": "api_certificate",
     "peer_tls": "peer_certificates",
 }
-"""Maps reload steps to the step names that earlier releases expect in alerts."""
+"""Maps reload steps to the step names in alerts, which are part of an alert's identity."""
 
 type _StepResult = tuple[str, str]
 """The status of a reload step and its detail message."""

@@ -7,7 +7,7 @@ the old member has been removed.
 The first generation's member ID is the server name alone, as in all releases. Later generations
 append their number and the random ID of their data directory, as in `gamma#2#5f0c1e9a7b3d4c68`.
 Two data directories are therefore never the same node, even if both claim the same generation.
-Server names cannot contain the separator, so older releases reject such a peer as unknown.
+Server names cannot contain the separator.
 """
 
 import re

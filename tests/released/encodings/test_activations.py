@@ -2,6 +2,7 @@
 
 import json
 import shutil
+import subprocess
 from contextlib import closing
 
 import pytest
@@ -15,6 +16,8 @@ from licraft.cli.main import cli
 from licraft.client import Client
 from licraft.offline.saved_seats import SavedSeats
 from released import activations, data, formats
+from released.upgrade_fixtures import PREVIOUS, run
+from released.upgrade_fixtures import python as python
 
 
 @pytest.fixture(params=formats.FORMATS[6:], ids=lambda folder: folder.name)
@@ -66,3 +69,34 @@ def test_a_key_can_be_replaced_and_changed_by_a_fact(folder, sold):
         service = ActivationService(directory, store, lambda: sold["time_s"] + 60)
         assert json.loads(respond(service, "POST", "/v1/terms", body, header).body)["key"] == new
     assert [activate(new, f"ws{number}")[0] for number in range(4)] == [201, 201, 201, 409]
+
+
+OPEN_STORE = """
+import pathlib, sys
+from licraft.activation.store import Store
+
+store = Store(pathlib.Path(sys.argv[1]))
+print(flush=True)
+sys.stdin.read()
+"""
+
+
+@pytest.mark.gate
+@pytest.mark.parametrize(
+    ("python", "version"), [("f6c723a7", 7), ("3c3c8051", 7), (PREVIOUS, 8)], indirect=["python"]
+)
+def test_a_change_in_the_log_of_a_killed_service_is_kept(python, version, tmp_path):
+    recorded = formats.FORMATS[version - 1] / "activation"
+    sold = json.loads((recorded / "sold.json").read_bytes())
+    service = shutil.copytree(recorded / "service", tmp_path / "service")
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
+    with subprocess.Popen([*python, "-c", OPEN_STORE, service], **pipes) as process:
+        process.stdout.readline()
+        run(python, "-m", "licraft", "vendor", "activation", "cancel", "unused", "--dir", service)
+        process.kill()
+    assert (service / "activations.db-wal").stat().st_size
+    statuses = {
+        order: activations.activate(service, sold["time_s"], key, "ws3")[0]
+        for order, key in sold["keys"].items()
+    }
+    assert statuses == {"full": 409, "unused": 403, "canceled": 403}

@@ -7,6 +7,7 @@ from support.virtual.license_installation import add, install
 from support.virtual.older_data import restart_upgraded, write_state_version
 from support.virtual.sites import ask
 
+from licraft.api.metrics.server_metrics import render_metrics
 from licraft.core.codec import encode_state
 from licraft.core.state_version import LATEST_STATE_VERSION, OLDEST_SERVED_VERSION
 from licraft.server.consensus.replicated_state import ReplicatedState
@@ -59,10 +60,11 @@ async def test_a_dead_member_does_not_hold_the_pool_back(monkeypatch, version):
         assert len(set(map(encode_state, states))) == 1
 
 
-async def test_no_server_advances_or_grants_while_one_of_1_2_is_connected(
-    monkeypatch, versions, caplog
+@pytest.mark.parametrize("version", [1, 4, 7])
+async def test_a_server_only_answers_queries_while_one_of_1_2_is_connected(
+    monkeypatch, versions, caplog, version
 ):
-    write_state_version(monkeypatch, 6)
+    write_state_version(monkeypatch, version)
     async with InProcessPool(3) as pool:
         await pool.install({"cad": 3})
         for name in pool.names:
@@ -72,14 +74,21 @@ async def test_no_server_advances_or_grants_while_one_of_1_2_is_connected(
             pool.start(name)
             report_peer(monkeypatch, pool, name, "gamma", OLDEST_SERVED_VERSION)
         await pool.advance(20.0)
-        assert (pool.server("alpha").state.version, max(versions)) == (6, 6)
+        alpha = pool.server("alpha")
         assert (await ask(pool)).code == "no_quorum"
         assert caplog.text.count("complete it, or upgrade gamma too") == 2
+        assert alpha.admin.views.pool_status().state == "starting"
+        assert alpha.admin.views.get_license().codes[0].count == 3
+        assert alpha.admin.views.get_feature("cad").entitled == 3
+        assert 'feature="cad"' in await render_metrics(alpha)
+        assert (await alpha.admin.change_handlers.set_leader_priority(["beta"])).status == 503
+        assert (alpha.state.version, max(versions)) == (version, version)
 
         monkeypatch.undo()
         await pool.until(pool.serving)
-        assert pool.server("alpha").state.version == OLDEST_SERVED_VERSION
+        assert (alpha.state.version, alpha.state.priority) == (OLDEST_SERVED_VERSION, ())
         assert max(versions) > OLDEST_SERVED_VERSION, "1.2 must not be able to read the advance"
+        assert not any(record.exc_info for record in caplog.records)
 
 
 async def test_a_server_that_is_still_replaying_does_not_stop_those_of_1_2(monkeypatch, versions):

@@ -91,7 +91,7 @@ async def test_a_burst_of_heartbeats_takes_few_rpcs():
         assert sum(batches) == 2
 
 
-@pytest.mark.parametrize("owner", ["paused", "draining", "cut off", "of an earlier release"])
+@pytest.mark.parametrize("owner", ["paused", "draining", "cut off", "not connected"])
 async def test_the_seat_moves_if_its_server_cannot_keep_it(owner):
     async with make_failover_pool() as pool:
         await pool.install({"cad": 3})

@@ -40,7 +40,7 @@ class JoinRequest(msgspec.Struct, tag="join", array_like=True):
     product: str = ""
     """The product that the seats pay for. Such seats may linger, but are never shared."""
     mark: SharerMark | None = None
-    """The mark for the client's token. Earlier releases omit this field and those after it."""
+    """The mark for the client's token."""
     instead_of: tuple[str, str] = ("", "")
     """The checkout ID and the `SharerMark.id` of a sharer that leaves when this client joins."""
     policy: int = 0
