@@ -27,7 +27,6 @@ from licraft.util.text_input import decode_text, extract_pem, read_bytes
 PRIVATE_NAME = "vendor.key"
 PUBLIC_NAME = "vendor.pub"
 MAX_KEY_FILE_BYTES = 16 * 1024
-SIGNATURE_BYTES = 64
 MIN_PASSPHRASE_CHARS = 8
 MAX_PASSPHRASE_CHARS = 1024
 

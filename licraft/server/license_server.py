@@ -7,6 +7,7 @@ servers and administrators' changes go through the Raft log.
 import asyncio
 from collections.abc import Awaitable, Callable
 from functools import partial
+from typing import Any
 
 from licraft.core.command_outcomes import DenialCode
 from licraft.core.log.commands import (
@@ -37,6 +38,7 @@ from licraft.replication.engine import Engine, EngineStatus
 from licraft.schema.checkouts import CheckoutRequest, CheckoutsRequest
 from licraft.server.admin.changes.release_requests import HeartbeatHandler
 from licraft.server.checkout.checkout_handler import CheckoutResult
+from licraft.server.checkout.eligibility.policy_evaluator import PolicyEvaluator
 from licraft.server.checkout.heartbeat_forwarding import FORWARD_RPC
 from licraft.server.checkout.multi_feature import CheckoutsResult
 from licraft.server.components import (
@@ -61,14 +63,12 @@ from licraft.server.heartbeat_handler import HeartbeatHandlerSelector
 from licraft.server.leader import LeaderDuties
 from licraft.server.license.leased_seats import LeasedSeats
 from licraft.server.license.manager import LicenseManager
-from licraft.server.public_url import PublicUrlPublisher
+from licraft.server.published_settings import PublicUrlPublisher, WitnessPublisher
 from licraft.server.seats.queue_statistics import wait_counts_by_feature
 from licraft.server.seats.waiters import Waiter
 from licraft.server.state_change_events import ChangeEventEmitter
 from licraft.server.status_transitions import StatusTransitionHandler
 from licraft.server.tick_scheduler import TickScheduler
-from licraft.server.wait_for_policy_load import defer_until_policy_loaded
-from licraft.server.witness import WitnessPublisher
 from licraft.util.clock import Clock, ServerClock
 from licraft.util.hooks import require_hooks
 from licraft.util.portable.uptime import boot_id
@@ -187,15 +187,15 @@ class LicenseServer:
         )
 
         # The other requests that a policy may deny.
-        self.checkout_all: _MultiCheckoutHandler = defer_until_policy_loaded(
+        self.checkout_all: _MultiCheckoutHandler = _defer_until_policy_loaded(
             policy_evaluator,
             lambda request: clients.referrals.check_out(clients.multi_feature.checkout, request),
         )
-        self.take_offline = defer_until_policy_loaded(policy_evaluator, clients.offline.check_out)
-        self.renew_offline = defer_until_policy_loaded(policy_evaluator, clients.offline.renew)
-        self.book = defer_until_policy_loaded(policy_evaluator, clients.bookings.create)
-        self.change_booking = defer_until_policy_loaded(policy_evaluator, clients.bookings.change)
-        self.check = defer_until_policy_loaded(policy_evaluator, admin.dry_run.check)
+        self.take_offline = _defer_until_policy_loaded(policy_evaluator, clients.offline.check_out)
+        self.renew_offline = _defer_until_policy_loaded(policy_evaluator, clients.offline.renew)
+        self.book = _defer_until_policy_loaded(policy_evaluator, clients.bookings.create)
+        self.change_booking = _defer_until_policy_loaded(policy_evaluator, clients.bookings.change)
+        self.check = _defer_until_policy_loaded(policy_evaluator, admin.dry_run.check)
 
         require_hooks(grants, "release_owed_seats", "return_to_booking", "before_handover")
         require_hooks(seats.mover, "may_move", "before_adoption", "undo_adoptions")
@@ -531,7 +531,7 @@ class LicenseServer:
         self.checkout = (
             checkout
             if policy_evaluator.loading is None
-            else defer_until_policy_loaded(policy_evaluator, checkout)
+            else _defer_until_policy_loaded(policy_evaluator, checkout)
         )
 
     def _emit_waiting_event(self, waiter: Waiter) -> None:
@@ -545,3 +545,27 @@ class LicenseServer:
 
 def _raise_fatal_error(error: BaseException) -> None:
     raise error
+
+
+def _defer_until_policy_loaded[**P, R](
+    policy_evaluator: PolicyEvaluator, handler: Callable[P, R]
+) -> Callable[P, R | Awaitable[Any]]:
+    """Wrap a request handler so that it runs only when the installed policy is loaded.
+
+    The previous policy may allow more than the new one, so it must not decide the request.
+    """
+
+    def call_handler(*args: P.args, **kwargs: P.kwargs) -> R | Awaitable[Any]:
+        if policy_evaluator.loading is None:
+            return handler(*args, **kwargs)
+        return _call_when_policy_loaded(policy_evaluator, partial(handler, *args, **kwargs))
+
+    return call_handler
+
+
+async def _call_when_policy_loaded(
+    policy_evaluator: PolicyEvaluator, handler: Callable[[], object]
+) -> object:
+    await policy_evaluator.wait_until_loaded()
+    result = handler()
+    return await result if isinstance(result, Awaitable) else result

@@ -7,8 +7,10 @@ from msgspec import structs
 from msgspec.structs import replace
 
 from licraft import __version__
-from licraft.alerts.alerts import Value, deduplicate_alerts, make_alert
+from licraft.alerts.alerts import MAX_LISTED, Value, deduplicate_alerts, make_alert
+from licraft.core.pool.state import PoolState
 from licraft.core.rules.pool_clock import can_set_clock_back
+from licraft.core.seats.pool_held_seats import booked_seats_id
 from licraft.policies.lint import is_closed
 from licraft.schema.license_updates import VendorUpdates
 from licraft.schema.pool import Concern
@@ -20,11 +22,8 @@ from licraft.server.context import ServerContext
 from licraft.server.events.audit_log import AuditLog
 from licraft.server.events.stream import EventStream
 from licraft.server.health import license_alerts
-from licraft.server.health.backup_alerts import backup_alerts
-from licraft.server.health.booking_alerts import idle_booking_alerts
 from licraft.server.health.failover_tracker import FailoverTracker
 from licraft.server.health.gossip import HealthGossip, HealthReport
-from licraft.server.health.ldap_alerts import ldap_alerts
 from licraft.server.health.named_user_alerts import NamedUserAlerts
 from licraft.server.health.notifier import Notifier
 from licraft.server.health.outage_alerts import outage_alerts
@@ -39,7 +38,7 @@ from licraft.server.license.proof_signer import ProofSigner
 from licraft.server.license.updates import LicenseUpdater
 from licraft.server.usage.usage_log import UsageLog
 from licraft.util.blake2 import blake2b
-from licraft.util.clock import format_timestamp
+from licraft.util.clock import format_known_time, format_timestamp
 from licraft.util.value_parsing import format_duration
 
 _CERTIFICATE_NOTICE_DAYS = 30
@@ -47,6 +46,12 @@ _CLOCK_NOTICE_S = 86_400.0
 _RESTORED_NOTICE_S = 7 * 86_400.0
 _CA = "peer_tls.ca"
 _CERTIFICATES = {"peer_tls": "its peer certificate", "api.tls": "the certificate in `api.tls`"}
+_BACKUP_TOLERANCE = 1 / 8
+"""How late a backup may be, as a part of the interval. A daily one then survives a 25-hour day."""
+_BOOKING_IDLE_S = 86_400
+_LDAP_GRACE_S = 600
+"""How late a synchronization may be: enough for the last server in line to read the directory."""
+_MAX_GROUP_ALERTS = 10
 
 
 class HealthChecks:
@@ -158,7 +163,7 @@ class HealthChecks:
             *self._license_alerts(),
             *self._servers.upgrade_alerts(),
             *self._named_users.alerts(),
-            *idle_booking_alerts(self._context.state),
+            *_idle_booking_alerts(self._context.state),
             *self._deadlocks(),
             *self._token_mismatch_alerts(),
             *self._component_alerts(),
@@ -248,7 +253,7 @@ class HealthChecks:
         yield from license_alerts.offline_write_off_alerts(state)
         yield from license_alerts.policy_alerts(self._policy_evaluator)
         yield from license_alerts.overbooked_reservation_alerts(self._policy_evaluator, state)
-        yield from ldap_alerts(state)
+        yield from _ldap_alerts(state)
         yield from license_alerts.license_conflict_alerts(state)
 
     def _configuration_alerts(self) -> Iterator[Concern]:
@@ -442,6 +447,71 @@ class HealthChecks:
         else:
             text = f"server {server}: {_CERTIFICATES[setting]} {expiry}: run `licraft renew`"
             yield make_alert("certificate_expiry", text, server, certificate=setting, **params)
+
+
+def backup_alerts(state: PoolState) -> Iterator[Concern]:
+    """Yield an alert if the pool expects scheduled backups, and one is overdue."""
+    if not state.backup_interval_s:
+        return
+    # A time in the future came from a wrong clock, and must not hide failures until then.
+    waited_s = abs(state.median_wall_clock_s - state.backups_expected_since_s)
+    if waited_s <= state.backup_interval_s * (1 + _BACKUP_TOLERANCE):
+        return
+    interval = format_duration(state.backup_interval_s)
+    last = format_known_time(state.last_backup_s) or ""
+    found = f"the last one was written at {last}"
+    if not last:
+        found = f"none has succeeded since {format_timestamp(state.backups_expected_since_s)}"
+    text = (
+        f"a backup is expected every {interval}, but {found}: check the backup job, or run "
+        "`licraft pool set --backup-interval 0` if it was removed on purpose"
+    )
+    yield make_alert("backup_overdue", text, interval=interval, last_backup=last)
+
+
+def _idle_booking_alerts(state: PoolState) -> Iterator[Concern]:
+    """Yield a warning if bookings hold seats that nothing has used or confirmed for a day."""
+    jobs = sorted(
+        job
+        for job, booking in state.bookings.items()
+        if booking.is_held
+        and booking.last_active_s + _BOOKING_IDLE_S <= state.time_s
+        and not any(state.pool_held[booked_seats_id(job, name)].lent for name in booking.features)
+    )
+    if jobs:
+        text = (
+            f"nothing has used or confirmed the seats booked for {format_truncated_list(jobs)} for "
+            "a day: if a job is gone, run `licraft booking end JOB`; for Slurm jobs, check that "
+            "`licraft slurm --apply` runs"
+        )
+        more = max(0, len(jobs) - MAX_LISTED)
+        yield make_alert("bookings_idle", text, jobs=",".join(jobs[:MAX_LISTED]), more=more)
+
+
+def _ldap_alerts(state: PoolState) -> Iterator[Concern]:
+    """Yield an alert if the directory cannot be read, and one for each group that is held back."""
+    ldap = state.ldap
+    if not state.policy.ldap_groups or state.uplink is not None:
+        return
+    error = ldap.error
+    if (
+        not error
+        and state.median_wall_clock_s > ldap.synced_s + 2 * ldap.interval_s + _LDAP_GRACE_S
+    ):
+        error = "check that a running server has an `ldap` section in its configuration"
+    if error:
+        since = format_known_time(ldap.synced_s) or ""
+        text = "the LDAP groups are not being synchronized"
+        text += f", and keep their members of {since}" if since else ""
+        yield make_alert("ldap_sync_failing", f"{text}: {error}", since=since, detail=error)
+    held = [(name, group.status) for name, group in ldap.groups.items() if group.status.problem]
+    for name, status in held[:_MAX_GROUP_ALERTS]:
+        text = f"LDAP group `{name}` keeps its members: {status.problem}"
+        if status.pending_removals:
+            text += "; if that is intended, accept it with `licraft policy sync --accept`"
+            yield make_alert("ldap_group_shrank", text, group=name, count=status.pending_removals)
+        else:
+            yield make_alert("ldap_group_missing", text, group=name, detail=status.problem)
 
 
 def _merge_ca_alerts(alerts: Sequence[Concern]) -> list[Concern]:

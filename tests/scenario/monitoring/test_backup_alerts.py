@@ -9,7 +9,7 @@ from licraft.api.metrics.server_metrics import render_metrics
 from licraft.core.pool.state import PoolState
 from licraft.schema.pool import PoolSettings
 from licraft.server.consensus.admin_identity import REQUESTER, AdminRequester
-from licraft.server.health.backup_alerts import backup_alerts
+from licraft.server.health.checks import backup_alerts
 from licraft.testing import InProcessPool
 
 INTERVAL_S = 40.0
