@@ -15,6 +15,7 @@ from licraft.util.conventions import DEFAULT_URL as DEFAULT_URL
 TYPE_CHECKING = False  # Avoids importing `typing`, which is slow to load.
 if TYPE_CHECKING:
     import ssl
+    from collections.abc import Callable
     from pathlib import Path
     from typing import Any
 
@@ -218,7 +219,7 @@ class PoolOptions:
         from licraft.client.network.configured_pools import ConfiguredPools
         from licraft.offline.connection_file import LoadedConnection
 
-        connect = partial(Client, **timeouts)
+        connect: Callable[..., Client] = partial(Client, **timeouts)
         known = self.known
         if self.is_token_unverified and (self.given_urls or known is None):
             pools = ConfiguredPools(self.urls, self.given_token, is_token_unverified=True)
