@@ -16,6 +16,7 @@ from urllib.parse import urlsplit
 from pydantic import BaseModel, BeforeValidator, ConfigDict, Field, ValidationInfo, model_validator
 
 from licraft.config.addresses import HostPort, is_loopback, is_wildcard, parse_address
+from licraft.util.outgoing_proxy import ProxyUrl
 from licraft.util.portable.files import is_valid_name
 from licraft.util.value_parsing import (
     NAME_DESCRIPTION,
@@ -157,9 +158,10 @@ def _validate_http_url(value: object) -> str:
 
 def _validate_proxy_url(value: object) -> str:
     """Leave the port to `Route`: a wrong one must not keep a server from granting seats."""
-    if not isinstance(value, str) or not re.fullmatch(r"(http://(.*@)?[\w.:\[\]-]+/?)?", value):
+    is_http = isinstance(value, str) and value.startswith("http://")
+    if value != "" and (not is_http or ProxyUrl.parse(str(value)).has_path):
         raise ValueError("http://host:port or http://user:password@host:port")
-    return value
+    return str(value)
 
 
 def _validate_no_proxy(value: object) -> str:

@@ -1,6 +1,6 @@
 """Which proxy a request to the internet uses, and the login for it.
 
-urllib and requests differ in both, so licraft leaves neither to them.
+HTTP libraries differ in both, so licraft leaves neither to them.
 """
 
 from __future__ import annotations
@@ -11,12 +11,11 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from ipaddress import ip_address, ip_network
 from urllib.parse import quote, unquote_to_bytes, urlsplit
-from urllib.request import getproxies, getproxies_environment, proxy_bypass
 
 from licraft.util.conventions import DEFAULT_PROXY_PORT
 
 LOOPBACK = "localhost,127.0.0.1,::1"
-_URL = re.compile(r"(?s)(?:(\w+)://)?(?:(.*)@)?([^/]*).*")
+_URL = re.compile(r"(?s)(?:(\w+)://)?(?:(.*)@)?([^/]*)(.*)")
 """The login ends at the last `@`, so it may contain any character."""
 _ADDRESS = re.compile(r"(?:[\w.-]+|\[[\w.:]+\])(?::(\d{0,9}))?")
 
@@ -30,6 +29,8 @@ class ProxyUrl:
     """`host:port`. Unless it is valid, it may be a login whose `@host` is missing."""
     user: bytes = field(repr=False)
     password: bytes = field(repr=False)
+    has_path: bool
+    """A proxy has none, so the URL may be that of a proxy auto-configuration (PAC) file."""
 
     @classmethod
     def parse(cls, text: str) -> ProxyUrl:
@@ -37,12 +38,13 @@ class ProxyUrl:
 
         A missing port is added, because urllib, requests and curl would each choose another.
         """
-        scheme, login, address = _URL.findall(text.strip())[0]
+        scheme, login, address, path = _URL.findall(text.strip())[0]
         user, _, password = login.encode("utf-8", "surrogateescape").partition(b":")
         scheme = scheme.lower() or "http"
         if (found := _ADDRESS.fullmatch(address)) and not found[1]:
             address = f"{address.rstrip(':')}:{443 if scheme == 'https' else DEFAULT_PROXY_PORT}"
-        return cls(scheme, address, unquote_to_bytes(user), unquote_to_bytes(password))
+        has_path = path not in ("", "/")
+        return cls(scheme, address, unquote_to_bytes(user), unquote_to_bytes(password), has_path)
 
     @property
     def is_valid(self) -> bool:
@@ -95,6 +97,9 @@ def find_system_proxy(url: str, fallback: str = "") -> ProxyUrl | None:
 
     `fallback` is a scheme whose proxy applies if the URL's has none.
     """
+    # Clients start faster without it.
+    from urllib.request import getproxies, getproxies_environment, proxy_bypass
+
     proxies = getproxies()
     proxy = proxies.get(urlsplit(url).scheme) or proxies.get(fallback)
     if not proxy or is_exception(url, proxies.get("no", "")):

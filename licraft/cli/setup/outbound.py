@@ -46,7 +46,7 @@ def parse_proxy(text: str) -> str:
     if text.strip().lower() in ("", NO_PROXY):
         return ""
     proxy = ProxyUrl.parse(text)
-    if proxy.scheme != "http" or not proxy.is_valid:
+    if proxy.scheme != "http" or proxy.has_path or not proxy.is_valid:
         raise ValueError(
             "expected http://host:port or http://user:password@host:port, with a port from 1 to "
             "65535"

@@ -95,7 +95,7 @@ def test_exceptions(no_proxy, url, is_direct, monkeypatch):
 
 
 def test_the_exceptions_of_windows_and_macos_apply(monkeypatch):
-    module = "licraft.util.outgoing_proxy"
+    module = "urllib.request"
     monkeypatch.setattr(f"{module}.getproxies", lambda: {"https": "proxy:3128"})
     monkeypatch.setattr(f"{module}.proxy_bypass", lambda host: host == "intranet")
     assert find_system_proxy("https://intranet") is None
@@ -180,6 +180,7 @@ def test_an_impossible_port_is_reported_but_does_not_stop_the_server(run):
     ("outbound", "message"),
     [
         ({"https_proxy": "http://ann:Zq@proxy"}, "expected `proxy`?"),
+        ({"proxy": "http://ann:Zq@proxy/proxy.pac"}, "expected http://host:port"),
         ({"no_proxy": [10]}, "expected hosts, domains and networks"),
         ({"proxy": "http://proxy", "proxy_password_file": "Zq"}, "http://user@host:port"),
         ({"proxy": "http://ann:a", "Zq@proxy:3128": None}, "an unknown key"),
