@@ -33,6 +33,7 @@ from licraft.licensing.sales import Sale, SalesHistory
 from licraft.licensing.spreadsheet import CsvSheet, make_empty_sheet, parse_possible_dates
 from licraft.util.atomic_files import atomic_write
 from licraft.util.file_kinds import FileKind, explain_wrong_file
+from licraft.util.portable.locks import try_lock
 
 MAX_REGISTER_BYTES = 64 * 1024 * 1024
 LOCK_WAIT_S = 60.0
@@ -316,28 +317,15 @@ def _lock_register(path: Path) -> int:
     others = name.exists() and not os.access(name, os.W_OK)
     lock = os.open(name, os.O_RDONLY if others else os.O_RDWR | os.O_CREAT, 0o666)
     until = time.monotonic() + LOCK_WAIT_S
-    while True:
-        try:
-            if sys.platform == "win32":
-                import msvcrt
-
-                msvcrt.locking(lock, msvcrt.LK_NBLCK, 1)
-            else:
-                import fcntl
-
-                fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except OSError as error:
-            taken = isinstance(error, BlockingIOError) or sys.platform == "win32"
-            if taken and time.monotonic() < until:
-                time.sleep(0.02)
-                continue
-            os.close(lock)
-            if taken:
-                raise LicenseError(
-                    f"another command has held the lock for {LOCK_WAIT_S:g} s"
-                ) from None
-            raise
-        return lock
+    try:
+        while not try_lock(lock):
+            if time.monotonic() >= until:
+                raise LicenseError(f"another command has held the lock for {LOCK_WAIT_S:g} s")
+            time.sleep(0.02)
+    except BaseException:
+        os.close(lock)
+        raise
+    return lock
 
 
 def _write_register(path: Path, data: bytes) -> None:
