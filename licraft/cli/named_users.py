@@ -29,7 +29,7 @@ from licraft.errors import ClientError, Denied, TextError
 from licraft.schema.named_users import NamedUserChange, NamedUsersView, NamedUserView
 from licraft.util.file_kinds import FileKind
 from licraft.util.plurals import format_count
-from licraft.util.text_input import decode_legacy_text, decode_text
+from licraft.util.text_input import decode_text
 from licraft.util.user_lists import (
     MAX_LIST_BYTES,
     parse_typed_users,
@@ -220,12 +220,7 @@ def _read_user_file(path: str) -> list[str]:
     data = read_bytes(path, MAX_LIST_BYTES)
     source = display_path(path)
     reject_wrong_file(path, FileKind.USER_LIST)
-    text = decode_legacy_text(data, source, MAX_LIST_BYTES)
-    names = parse_user_list(text, source)
-    guessed = next((name for name in names if not name.isascii()), None)
-    if guessed and text != decode_text(data, source, MAX_LIST_BYTES, "replace"):
-        print_message(f"{source} was read as Windows-1252: check names such as {guessed}")
-    return names
+    return parse_user_list(decode_text(data, source, MAX_LIST_BYTES), source)
 
 
 class _ChangeSender:

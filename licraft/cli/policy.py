@@ -398,11 +398,18 @@ def _format_import_report_line(line: ImportedLine) -> str:
 
 def _read_import_file(file: str) -> str:
     """Read another license manager's file, without the characters that would disguise a name."""
-    from licraft.util.text_input import decode_legacy_text, normalize_nfc
+    from licraft.util.text_input import decode_text, normalize_nfc
 
     data = read_bytes(file, MAX_POLICY_CHARS)
     reject_wrong_file(file, FileKind.OPTIONS, FileKind.RESERVATIONS)
-    text = decode_legacy_text(data, display_path(file), MAX_POLICY_CHARS)
+    source = display_path(file)
+    # Only comments may be in another encoding. Their odd bytes become question marks.
+    text = re.sub(
+        r'"[^"\n]*"|(?<!\S)(#.*)',
+        lambda found: found[1].encode(errors="replace").decode() if found[1] else found[0],
+        decode_text(data, source, MAX_POLICY_CHARS, "surrogateescape"),
+    )
+    text = decode_text(text.encode(errors="surrogateescape"), source, MAX_POLICY_CHARS)
     return normalize_nfc(re.sub("[\u201c-\u201e]", '"', re.sub("[\x1a\u200b\ufeff]", "", text)))
 
 
@@ -412,7 +419,7 @@ def _read_policy_file(file: str) -> tuple[str, Policy]:
 
     with expect_file(file, FileKind.POLICY):
         text = normalize_nfc(unwrap_json(read_text(file, MAX_POLICY_CHARS)))
-        return text, read_policy(text, display_path(file))
+        return text, read_policy(text, display_path(file), is_new=True)
 
 
 def _preview_policy(client: Client, text: str, read: Policy) -> PolicyPreview:

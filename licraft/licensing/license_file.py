@@ -42,7 +42,7 @@ from licraft.licensing.license_models import explain_local_code
 from licraft.licensing.quoting import first_of, one_line, shown
 from licraft.schema.fields import MAX_LICENSE_BYTES
 from licraft.util.file_kinds import FileKind, explain_wrong_file
-from licraft.util.strict_yaml import YamlDocument, YamlError, read_document
+from licraft.util.strict_yaml import YamlDocument, YamlError, read_document, repair_yaml
 from licraft.util.text_input import decode_text
 from licraft.util.value_parsing import NAME_DESCRIPTION, NAME_PATTERN
 
@@ -259,7 +259,7 @@ def _load_yaml(text: str) -> tuple[YamlDocument, Mapping[object, object]]:
     if len(text) > MAX_LICENSE_BYTES or len(text.encode("utf-8", "replace")) > MAX_LICENSE_BYTES:
         raise LicenseError(_TOO_LARGE)
     try:
-        document = read_document(text)
+        document = read_document(repair_yaml(text))
     except YamlError as error:
         raise LicenseError(
             f"the license file is not readable YAML: {one_line(str(error)).rstrip('?')}. "

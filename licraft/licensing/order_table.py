@@ -13,12 +13,13 @@ from dataclasses import dataclass
 from datetime import date
 from typing import Any
 
-from licraft.errors import LicenseError
+from licraft.errors import LicenseError, TextError
 from licraft.licensing.codes import MAX_ID_CHARS, ORDER_FIELDS, find_missing_term, read_order
 from licraft.licensing.inheritance import LIMIT_FIELDS
 from licraft.licensing.lint import suggest_spelling
 from licraft.licensing.quoting import shown
 from licraft.licensing.spreadsheet import CsvSheet, normalize_heading, parse_possible_dates
+from licraft.util.text_input import decode_text
 
 _COLUMNS = {
     **{name: name for name in ORDER_FIELDS if name != "pool_history"},
@@ -77,8 +78,10 @@ def read_order_table(
     if len(fixed) < len(defaults):
         raise LicenseError("two defaults are for the same field: remove one")
     sheet = _open_mapped_sheet(data, mapping) if mapping else _open_sheet(data)
-    if sheet.is_encoding_guessed:
-        warn('it is read as Windows-1252: if names look wrong, save it as "CSV UTF-8"')
+    try:
+        decode_text(data, "", len(data))  # Only a sales register may be in Windows-1252.
+    except TextError as error:
+        raise LicenseError(str(error)) from None
     skipped = {*_NOTE_COLUMNS, *map(normalize_heading, ignored)}
     fields = None if mapping else _map_columns(sheet.headings, skipped)
     rows = {

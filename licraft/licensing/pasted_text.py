@@ -8,7 +8,7 @@ import re
 
 from licraft.errors import LicenseError
 from licraft.licensing.quoting import character
-from licraft.util.delivered_text import find_email_parts, is_email, unwrap_email
+from licraft.util.delivered_text import find_email_parts, unwrap_email
 from licraft.util.file_kinds import FileKind, identify_file
 from licraft.util.pasted_codes import (
     BLANK,
@@ -23,7 +23,7 @@ from licraft.util.pasted_codes import (
 from licraft.util.pasted_codes import PREFIX as PREFIX
 from licraft.util.pasted_codes import SIGNATURE_CHARS as SIGNATURE_CHARS
 from licraft.util.pasted_codes import split_codes as split_codes
-from licraft.util.saved_email import decode_email_parts
+from licraft.util.saved_email import decode_email_parts, is_email
 
 _SEQUENCE = re.compile(r"(?m)^ *sequence:")
 

@@ -24,7 +24,8 @@ _BOM_ENCODINGS = {
     codecs.BOM_UTF16_BE: "utf-16-be",
 }
 _WINDOWS_ENCODING = "cp1252"
-"""The encoding of Excel's plain "CSV" in America and western Europe."""
+"""The encoding of Excel's plain "CSV" in America and western Europe. Sales registers are
+stored data, so one that was saved in it must still open."""
 
 # A leading apostrophe prevents text from being run as a formula, even if a spreadsheet in another
 # locale splits the cell at a different separator. It also prevents `007` and `2027.10` from being

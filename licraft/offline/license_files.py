@@ -133,6 +133,7 @@ def extract_codes(content: bytes) -> tuple[tuple[str, ...], ...]:
 def _extract_from_part(content: bytes) -> list[tuple[str, ...]]:
     text = decode_text(content, "", len(content), "replace")
     if "\ufffd" in text and not content.startswith(_UNICODE_MARKS):
+        # Only the dashes and spaces of a word processor matter, and the signature confirms them.
         text = content.decode("cp1252", "replace").replace("\r", "\n")
     # UTF-16 without a byte order mark has a NUL next to every ASCII character.
     text = _QUOTED_PRINTABLE.sub(lambda found: chr(int(found[1], 16)), text.replace("\0", ""))

@@ -63,7 +63,7 @@ from licraft.policies.subjects import (
     suggest_similar_name,
 )
 from licraft.util.file_kinds import FileKind, explain_wrong_file
-from licraft.util.strict_yaml import YamlDocument, YamlError, read_document
+from licraft.util.strict_yaml import YamlDocument, YamlError, read_document, repair_yaml
 from licraft.util.text_input import normalize_nfc
 from licraft.util.user_host_matching import user_host_key
 
@@ -532,14 +532,17 @@ def canonical_user_name(client: PolicyClient) -> str:
     return (["", *client.name_variants("host"), *client.name_variants("user")])[-1]
 
 
-def read_policy(text: str, name: str = "", *, allow_ldap: bool = True) -> Policy:
+def read_policy(
+    text: str, name: str = "", *, allow_ldap: bool = True, is_new: bool = False
+) -> Policy:
     """Parse a policy. Raise TextError if the text as a whole is not a policy.
 
     Invalid individual rules and groups are reported in `Policy.errors` instead. Without
-    `allow_ldap`, a group that names an LDAP group is invalid, as it is in earlier releases.
+    `allow_ldap`, a group that names an LDAP group is invalid, as it is in earlier releases. Unless
+    the policy `is_new`, it may come from a pool's state, a backup or an export, and is repaired.
     """
     try:
-        document = read_document(text)
+        document = read_document(text if is_new else repair_yaml(text))
     except YamlError as error:
         raise TextError(explain_wrong_file(text, FileKind.POLICY) or str(error), name) from None
     value = document.value

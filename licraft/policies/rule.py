@@ -248,8 +248,10 @@ def join_names(value: object) -> str:
     """Convert a YAML name or list of names to a comma-separated string. Raises ValueError."""
     if isinstance(value, list):
         return ", ".join(map(join_names, value))
-    if isinstance(value, bool) or value is None:
-        raise ValueError("put quotes around names such as `no`, `on` and `null`")
+    if value is None:
+        raise ValueError("a name is missing: add one, or put quotes around a name such as `null`")
+    if isinstance(value, bool):
+        raise ValueError("put quotes around names such as `no` and `on`")
     if isinstance(value, dict):
         raise ValueError("expected names with commas between them, without `:`")
     return " ".join(str(value).split())

@@ -9,8 +9,6 @@ from licraft.util.saved_email import decode_email_parts
 from licraft.util.text_input import decode_text
 
 MAX_EMAIL_BYTES = 32 * 1024 * 1024
-_FIRST_HEADER = re.compile(r"From |[A-Z][\w-]*: ")
-_MAIL_HEADER = re.compile(r"(?m)^(From|Subject|Received): ")
 _HTML = re.compile(r"(?i)<(html|body|div|br|p|pre)[\s/>]")
 _HTML_BREAK = re.compile(r"(?i)<(br|/p|/div|/tr)\b[^<>]*>")
 
@@ -24,22 +22,12 @@ def unwrap_json(text: str, field: str = "text") -> str:
     return text
 
 
-def is_email(content: bytes) -> bool:
-    """Return whether a file starts with the headers of an email."""
-    headers = _decode(content).partition("\n\n")[0]
-    return bool(_FIRST_HEADER.match(headers) and _MAIL_HEADER.search(headers))
-
-
 def find_email_parts(content: bytes, pattern: str) -> list[str]:
     """Return the different parts of a saved email in which `pattern` occurs.
 
     An HTML body usually repeats a plain one, so it is used only if nothing else matches.
     """
-    parts = [
-        _decode(part) for part in decode_email_parts(content) if not decode_email_parts(part, 1)
-    ]
-    if not parts:
-        parts = [_decode(content).partition("\n\n")[2]] if is_email(content) else []
+    parts = [decode_text(part, "", len(part), "replace") for part in decode_email_parts(content)]
     plain = (unwrap_json(part) for part in parts if not _HTML.search(part))
     for texts in (plain, map(_strip_html, filter(_HTML.search, parts))):
         if found := {"".join(text.split()): text for text in texts if re.search(pattern, text)}:
@@ -50,10 +38,6 @@ def find_email_parts(content: bytes, pattern: str) -> list[str]:
 def unwrap_email(text: str, pattern: str) -> str:
     """Return the parts of a saved email in which `pattern` occurs, or else the text itself."""
     return "\n".join(find_email_parts(text.encode(errors="replace"), pattern)) or text
-
-
-def _decode(content: bytes) -> str:
-    return decode_text(content, "", len(content), "replace")
 
 
 def _strip_html(text: str) -> str:

@@ -1,15 +1,11 @@
 """A strict YAML parser for configuration and license files, with line numbers in its errors.
 
-If a text is not valid YAML, the parser retries after undoing the changes that email clients and
-word processors make.
-
 The result is plain data. The parser rejects duplicate keys (one would be ignored), anchors and
 aliases (a few lines can expand to gigabytes), tags, directives, multiple documents, nesting deeper
 than `MAX_DEPTH`, and more than `MAX_VALUES` values. Dates, and numbers that YAML parsers interpret
 inconsistently (`010`, `1:30`, `0x10`, `1_000`), remain strings.
 """
 
-import contextlib
 import re
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
@@ -46,6 +42,15 @@ _MISPLACED_UNICODE_SPACE = re.compile(f"(?:^|:)[{_UNICODE_SPACES[1:]}]")
 _CURLY_QUOTES = "\u2018\u2019\u201a\u201c\u201d\u201e\u00ab\u00bb"
 
 _COMMON_MISTAKES = (
+    (
+        re.compile(r"(>|```|--(?= *$))"),
+        "`{}` begins this line: remove what an email or a chat has added to the file",
+    ),
+    (re.compile(" *([\u2022\u00b7\u2013\u2014])"), "`{}` begins this line: write `-` instead"),
+    (
+        re.compile(f"(?:[ -]*|[^#]*?: *)([{_UNICODE_SPACES[1:]}])"),
+        "this line has a typographic space: replace it with a regular space",
+    ),
     (re.compile(r"\s*(?:- )?([\w.-]+:)[^\s/]"), "a space is missing after `{}`"),
     (re.compile(r".*?(\[[0-9A-Fa-f:.%]+\]:\d+)"), 'put quotes around "{}"'),
     (
@@ -74,9 +79,9 @@ class YamlError(ValueError):
 class YamlDocument:
     """A parsed YAML document: plain data, and the line number of each key and list item.
 
-    `value` consists of dict, list, str, int, float, bool and None. `text` is the input, or its
-    repaired form if only that could be parsed. `numbers` holds the original spelling of each number
-    that Python would print differently, such as `2026.10`.
+    `value` consists of dict, list, str, int, float, bool and None. `text` is the input. `numbers`
+    holds the original spelling of each number that Python would print differently, such as
+    `2026.10`.
     """
 
     value: object
@@ -108,13 +113,27 @@ def read_document(text: str) -> YamlDocument:
     try:
         return _DocumentBuilder(text).build_document()
     except yaml.MarkedYAMLError as error:
-        again = repair_pasted_text(text)
-        if again != text:
-            with contextlib.suppress(yaml.YAMLError, YamlError):
-                return _DocumentBuilder(again).build_document()
         raise _explain_syntax_error(error, text) from None
     except (yaml.YAMLError, UnicodeError) as error:
         raise YamlError(f"not readable text: {str(error).splitlines()[0]}", None) from None
+
+
+def repair_yaml(text: str) -> str:
+    """Undo the changes of email clients and word processors, if only that makes a text valid YAML.
+
+    This is for licenses, and for the policies and configurations that a pool or a backup has
+    stored: releases before 2.0 accepted those with such damage.
+    """
+    repaired = repair_pasted_text(text)
+    return repaired if repaired != text and not _is_valid(text) and _is_valid(repaired) else text
+
+
+def _is_valid(text: str) -> bool:
+    try:
+        read_document(text)
+    except YamlError:
+        return False
+    return True
 
 
 def line_number_at(text: str, offset: int) -> int:

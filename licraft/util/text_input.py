@@ -3,15 +3,15 @@
 These are configuration files, license files, keys, tokens and orders.
 
 Editors, shells and email clients save the same text as different bytes. `read_text` and
-`decode_text` accept UTF-8, and UTF-16 or UTF-32 with a byte order mark. They strip the byte order
-mark and normalize line endings to LF. Any other input raises `TextError`.
+`decode_text` accept UTF-8, UTF-16 and UTF-32. They strip a byte order mark and normalize line
+endings to LF. Any other input raises `TextError`, because a guess would misread names.
 
 `repair_pasted_text` and `extract_pem` undo the changes that email clients and word processors make.
 """
 
 from __future__ import annotations
 
-import codecs
+import json
 import re
 import unicodedata
 from pathlib import Path
@@ -25,15 +25,6 @@ _MIN_TOKEN_CHARS = 16
 _GENERATED_TOKEN_CHARS = 32
 _HEADING_PATTERN = re.compile("(?i)token|admin|client|licraft|^#|:$")
 """A matching line is a heading if it is shorter than a generated token and another line is not."""
-
-# Order matters: the UTF-32 byte order mark starts with the UTF-16 one.
-_BYTE_ORDER_MARKS = (
-    (codecs.BOM_UTF8, "UTF-8"),
-    (codecs.BOM_UTF32_LE, "UTF-32-LE"),
-    (codecs.BOM_UTF32_BE, "UTF-32-BE"),
-    (codecs.BOM_UTF16_LE, "UTF-16-LE"),
-    (codecs.BOM_UTF16_BE, "UTF-16-BE"),
-)
 
 _DASH = "[-\u2010-\u2015\u2212]"
 _BLANK = "[ \t\u00a0\u2000-\u200a\u202f\u3000]"
@@ -81,40 +72,22 @@ def decode_text(data: bytes, name: str, limit: int = MAX_TEXT_BYTES, errors: str
     """
     if len(data) > limit:
         raise TextError(f"larger than {limit // 1024} KiB", name)
-    mark, encoding = next((m for m in _BYTE_ORDER_MARKS if data.startswith(m[0])), (b"", "UTF-8"))
-    body = data[len(mark) :]
+    encoding = json.detect_encoding(data)
     try:
-        text = body.decode(encoding, errors)
+        text = _normalize_newlines(data.decode(encoding, errors))
     except UnicodeDecodeError as error:
-        line = _normalize_newlines(body[: error.start].decode(encoding, "replace")).count("\n") + 1
-        if encoding != "UTF-8":
-            raise TextError(f"damaged or truncated {encoding[:6]} text", name, line) from None
-        raise TextError(
-            f"not UTF-8 text: byte {body[error.start]:#04x}. Save it as UTF-8; if it came by"
-            " mail or download, get it again",
-            name,
-            line,
-        ) from None
-    text = _normalize_newlines(text)
+        before = error.object[: error.start].decode(encoding, "replace")
+        problem = f"damaged or truncated {encoding[:6].upper()} text"
+        if error.encoding == "utf-8":
+            problem = (
+                f"not UTF-8 text: byte {error.object[error.start]:#04x}. Save it as UTF-8 (in "
+                'Excel, as "CSV UTF-8"); if it came by mail or download, get it again'
+            )
+        raise TextError(problem, name, _normalize_newlines(before).count("\n") + 1) from None
     if "\0" in text and errors == "strict":
         line = text.count("\n", 0, text.index("\0")) + 1
-        raise TextError(
-            "the character U+0000 is not allowed: if this is UTF-16 text, save it as UTF-8",
-            name,
-            line,
-        )
+        raise TextError("the character U+0000 is not allowed: save it as UTF-8 text", name, line)
     return text
-
-
-def decode_legacy_text(data: bytes, name: str, limit: int) -> str:
-    """Decode a file from another program, as Windows-1252 if it is not Unicode."""
-    try:
-        return decode_text(data, name, limit)
-    except TextError:
-        text = data.decode("cp1252", "replace")
-        if len(data) > limit or data.startswith(codecs.BOM_UTF8) or {"\0", "\ufffd"} & set(text):
-            raise
-        return _normalize_newlines(text)
 
 
 def parse_access_tokens(text: str, name: str) -> list[str]:

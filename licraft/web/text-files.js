@@ -1,12 +1,8 @@
-// Reads the files that users choose: in the encodings of Windows, or inside a saved email.
+// Reads the files that users choose: in UTF-8 or UTF-16, or inside a saved email. Other bytes become U+FFFD.
 
 function decodeBytes(bytes) {
   const encoding = { "255,254": "utf-16le", "254,255": "utf-16be" }[bytes.slice(0, 2).join()] ?? "utf-8";
-  try {
-    return new TextDecoder(encoding, { fatal: true }).decode(bytes);
-  } catch {
-    return new TextDecoder("windows-1252").decode(bytes);
-  }
+  return new TextDecoder(encoding).decode(bytes);
 }
 
 export const readTextFile = async (file) => (file ? decodeBytes(new Uint8Array(await file.arrayBuffer())) : "");

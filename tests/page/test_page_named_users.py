@@ -48,6 +48,13 @@ def test_an_administrator_adds_and_removes_users(open_ui):
     assert accessibility_problems(page) == []
     click_buttons(page, f"Remove {ODD_NAME}", "Remove")
     expect(rows.filter(has_text=ODD_NAME)).to_contain_text("Removed, free at")
+    click_buttons(page, "Add a named user of cad")
+    polish = {"name": "a.csv", "mimeType": "text/csv", "buffer": "ann\nŁukasz".encode("cp1250")}
+    dialog.get_by_label("Or choose").set_input_files(polish)
+    expect(dialog.get_by_label("User name")).not_to_be_empty()
+    dialog.get_by_role("button", name="Add").click()
+    expect(dialog.get_by_role("alert")).to_contain_text("Line 2 is not UTF-8 text")
+    dialog.get_by_role("button", name="Cancel").click()
     add("cy")
     expect(dialog.get_by_role("alert")).to_contain_text("no free place for cy")
     dialog.get_by_role("button", name="Cancel").click()

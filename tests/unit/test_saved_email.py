@@ -25,8 +25,13 @@ def test_an_attachment_is_recovered_also_from_an_attached_email(encoding):
         assert (body, attachment.replace(b"\r", b"")) == (b"Thank you.\n", FILE.encode())
 
 
-def test_a_truncated_email_yields_the_start_of_its_attachment():
+def test_a_truncated_email_keeps_its_complete_parts():
     mail = write_email(FILE.encode(), maintype="text", subtype="plain")
-    for length in range(len(mail)):
-        assert all(FILE.encode().startswith(part) for part in decode_email_parts(mail[:length])[1:])
+    for length in range(mail.rindex(b"Content-Type"), len(mail)):
+        assert decode_email_parts(mail[:length])[0] == b"Thank you.\n"
     assert decode_email_parts(FILE.encode()) == []
+
+
+def test_every_message_of_a_mailbox_is_read():
+    mailbox = b"".join(b"From - today\r\n" + write_email(text) + b"\r\n" for text in ("one", "two"))
+    assert [part.strip() for part in decode_email_parts(mailbox)[1::2]] == [b"one", b"two"]

@@ -137,7 +137,7 @@ MAILED = {
 
 @pytest.mark.parametrize("mailed", MAILED)
 @pytest.mark.parametrize(
-    "kind", ["configuration", "license file", "codes", "public key", "private key", "authorities"]
+    "kind", ["license file", "codes", "public key", "private key", "authorities"]
 )
 def test_changes_by_mail_clients_and_word_processors_are_undone(tmp_path, kind, mailed):
     text, read = KINDS[kind]
@@ -146,6 +146,21 @@ def test_changes_by_mail_clients_and_word_processors_are_undone(tmp_path, kind, 
     expected = read(path)
     path.write_text(MAILED[mailed](text))
     assert read(path) == expected
+
+
+@pytest.mark.parametrize(
+    ("mailed", "said"),
+    [
+        ("quoted", "line 1: `>` begins this line: remove what an email"),
+        ("in a fence", "line 1: ````` begins this line"),
+        ("a signature below", "line 13: `--` begins this line"),
+        ("non-breaking spaces", "typographic space"),
+    ],
+)
+def test_a_configuration_is_not_repaired(tmp_path, mailed, said):
+    (path := tmp_path / "alpha.yaml").write_text(MAILED[mailed](CONFIGURATION))
+    with pytest.raises(SettingsError, match=said):
+        load_settings(path, {})
 
 
 def test_a_code_that_moved_to_the_next_line_belongs_to_its_key():
@@ -174,24 +189,28 @@ def test_the_words_around_a_code_may_be_in_any_encoding(tmp_path):
 
 
 @pytest.mark.parametrize(
-    ("usual", "odd"),
+    ("usual", "odd", "said"),
     [
-        ("ttl: ", "ttl:\u00a0"),
-        ("  listen", "\u00a0\u00a0listen"),
-        ("listen: ", "listen:\u202f"),
-        ("acme\n", "acme\u00a0\n"),
-        ("pool:", "pool\u00a0:"),
-        ("  - name", "  \u2022 name"),
-        ("server:", "\ufeffserver:"),
+        ("ttl: ", "ttl:\u00a0", "line 11: this line has a typographic space"),
+        ("  listen", "\u00a0\u00a0listen", "line 5: this line has a typographic space"),
+        ("listen: ", "listen:\u202f", "line 5: this line has a typographic space"),
+        ("  - name", "  \u2022 name", "line 7: `\u2022` begins this line: write `-`"),
+        ("server:", "\ufeffserver:", "line 2: this line has a typographic space"),
+        ("acme\n", "acme\u00a0\n", ""),
+        ("pool:", "pool\u00a0:", ""),
     ],
 )
-def test_one_odd_space_does_not_change_what_a_configuration_means(tmp_path, usual, odd):
+def test_one_odd_space_does_not_change_what_a_configuration_means(tmp_path, usual, odd, said):
     path = tmp_path / "alpha.yaml"
     path.write_text(CONFIGURATION)
     expected = load_settings(path, {})
     assert usual in CONFIGURATION
     path.write_text(CONFIGURATION.replace(usual, odd, 1))
-    assert load_settings(path, {}) == expected
+    if said:
+        with pytest.raises(SettingsError, match=said):
+            load_settings(path, {})
+    else:
+        assert load_settings(path, {}) == expected
 
 
 def test_curly_quotes_around_a_value_are_quotes(tmp_path):

@@ -179,8 +179,9 @@ def _parse_name(document: YamlDocument, value: object, *path: object) -> str:
     """Return a name exactly as it was typed, even if YAML parsed it as a number."""
     if isinstance(value, dict | list):
         raise YamlError(f"expected {_FORMS}", document.line_number(*path))
-    if value is None or isinstance(value, bool):
-        raise YamlError(
-            "put quotes around a name such as no, on or null", document.line_number(*path)
-        )
+    if value is None:
+        detail = "a name is missing: add one, or put quotes around a name such as null"
+        raise YamlError(detail, document.line_number(*path))
+    if isinstance(value, bool):
+        raise YamlError("put quotes around a name such as no or on", document.line_number(*path))
     return value if isinstance(value, str) else document.numbers.get(path, str(value))

@@ -14,6 +14,7 @@ from integration.helpers.c_programs import run_reader
 
 from licraft.errors import InvalidRequest
 from licraft.offline.connection_file import PoolConnection, format_connection, read_connection
+from licraft.util.saved_email import is_email
 
 pytestmark = pytest.mark.gate
 
@@ -85,7 +86,8 @@ def read_in_c(reader, directory, contents):
 def test_both_clients_agree_on_saved_and_damaged_files(reader, tmp_path, rounds):
     chance = random.Random(rounds)
     forms = list_saved_forms()
-    contents = forms + [mutate(chance.choice(forms), chance) for _ in range(rounds)]
+    files = [form for form in forms if not is_email(form)]
+    contents = forms + [mutate(chance.choice(files), chance) for _ in range(rounds)]
     contents += [
         wrap_json(json.dumps({"pool": "p", "servers": ["a:1"], name: value}).encode())
         for name, values in FIELDS.items()
@@ -94,6 +96,19 @@ def test_both_clients_agree_on_saved_and_damaged_files(reader, tmp_path, rounds)
     found = read_in_c(reader, tmp_path, contents)
     assert {path: each for path, each in found.items() if each != read_in_python(path)} == {}
     assert 0.2 < sum(isinstance(each, list) for each in found.values()) / len(found) < 0.8
+
+
+def test_a_damaged_email_gives_its_connection_or_an_error(reader, tmp_path):
+    """Python's `email` package and the C client recover from different kinds of damage."""
+    chance = random.Random(1)
+    emails = list(filter(is_email, list_saved_forms()))
+    contents = [TEXT.encode(), *(mutate(chance.choice(emails), chance) for _ in range(200))]
+    found = read_in_c(reader, tmp_path, contents)
+    intact = found[tmp_path / "0"]
+    for results in (found.values(), map(read_in_python, found)):
+        connections = [each for each in results if not isinstance(each, str)]
+        assert len(connections) > 20
+        assert all(each == intact for each in connections)
 
 
 def test_damaged_json_with_a_correct_checksum_upsets_no_sanitizer(reader, tmp_path):

@@ -41,9 +41,9 @@ class Feature:
         code = make_code(pool.vendor, feature=self.name, named_users=places)
         assert pool.ask("alpha", "POST", "/v1/license/codes", {"code": code}).status == 200
 
-    def add(self, users, *options):
+    def add(self, users, *options, file="-"):
         environ = {"LICRAFT_SERVERS": self.pool.urls["alpha"], "LICRAFT_TOKEN": self.pool.admin}
-        words = ["named-users", "add", self.name, "--file", "-", *options]
+        words = ["named-users", "add", self.name, "--file", file, *options]
         return CliRunner(env=environ).invoke(cli, words, "\n".join(users), catch_exceptions=False)
 
     def list_users(self):
@@ -160,3 +160,11 @@ def test_a_terminal_shows_the_progress_through_a_long_list_and_erases_it(pool, m
     assert len(json.loads(added.stdout)["changes"]) == len(USERS)
     assert "\r10 of 120 users\r" in added.stderr
     assert added.stderr.endswith(" \r")
+
+
+def test_a_list_in_a_legacy_encoding_is_refused(pool, tmp_path):
+    cad = Feature(pool)
+    (path := tmp_path / "users.txt").write_bytes("ann\nŁukasz\n".encode("cp1250"))
+    added = cad.add([], file=str(path))
+    assert (added.exit_code, cad.list_users()) == (2, [])
+    assert "line 2: not UTF-8 text: byte 0xa3. Save it as UTF-8" in added.stderr

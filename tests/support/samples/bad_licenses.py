@@ -56,10 +56,7 @@ def _bad_bytes(vendor: Vendor) -> Iterator[InvalidLicenseCase]:
         yield InvalidLicenseCase(
             f"{encoding} cut short", mark + bare[:-1], "damaged or truncated UTF-16 text", 5
         )
-        yield InvalidLicenseCase(f"{encoding} without", bare, "U[+]0000.*UTF-16", 1)
-    yield InvalidLicenseCase(
-        "UTF-32 without a BOM", good.decode().encode("utf-32-le"), "U[+]0000", 1
-    )
+    yield InvalidLicenseCase("NUL", good[:place] + b"\0" + good[place:], "U[+]0000", 2)
     for number in (0x00, 0x01, 0x07, 0x08, 0x0B, 0x0C, 0x1B, 0x7F):
         text = good[:place] + b"# " + bytes([number]) + b"\n" + good[place:]
         yield InvalidLicenseCase(

@@ -111,3 +111,13 @@ def test_included_users_share_one_limit_on_offline_seats():
     policy, _ = convert("INCLUDEALL_ROAM user ann\nINCLUDEALL_ROAM user bob\nROAM_MAX_COUNT 1 cad")
     first, second = (policy.find_first_rule("offline", "cad", each, NOW) for each in (ANN, BOB))
     assert (first, first.seats) == (second, 1)
+
+
+def test_only_comments_may_be_in_another_encoding():
+    comments = "# Łukasz\nEXCLUDE cad USER bob # Łukasz\n"
+    assert not may_use(convert(comments.encode("cp1250"))[0], BOB)
+    for name in ("Łukasz", '"a #Łukasz"'):
+        data = f"{comments}EXCLUDE cad USER {name}\n".encode("cp1250")
+        done = CliRunner().invoke(cli, ["policy", "import", "-"], input=data)
+        assert (done.exit_code, done.stdout) == (2, "")
+        assert "line 3: not UTF-8 text" in done.stderr

@@ -124,6 +124,7 @@ def test_to_allow_somebody_locks_out_nobody():
         ("deny: cad\n  for: group desing", "no group `desing`: did you mean `design`?"),
         ("deny: cad\n  for: address 10.1.2", "`10.1.2` is not an address"),
         ("deny: cad\n  for: no", "put quotes around names"),
+        ("deny: cad\n  for:", "a name is missing"),
         ("deny: cad\n  to: ann", "unknown key `to`"),
         ("deny: cad\n  for: ','", "nobody is named"),
         ("max_time: cad\n  for: ann\n  warn: 1h", "max_time: expected `time:`"),
@@ -309,3 +310,15 @@ def test_the_members_of_groups_are_not_stored_for_each_feature():
         assert tracemalloc.get_traced_memory()[0] < 2_000_000
     finally:
         tracemalloc.stop()
+
+
+def test_an_empty_group_is_told_to_get_a_name():
+    (error,) = read_policy("number: 1\ngroups:\n  design:\nrules: []\n").errors
+    assert "a name is missing: add one" in error.detail
+
+
+def test_only_a_stored_policy_is_repaired():
+    mailed = "> number: 1\n> rules:\n>   - deny: cad\n>     for: eve\n"
+    assert len(read_policy(mailed).rules) == 1
+    with pytest.raises(TextError, match="line 1: `>` begins this line"):
+        read_policy(mailed, is_new=True)

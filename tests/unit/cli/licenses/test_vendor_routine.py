@@ -75,7 +75,7 @@ def test_years_and_months_follow_the_calendar(term, first, last):
     [
         f"{HEAD}007,Müller,cad,5,2090-12-31".encode("utf-8-sig"),
         "Orders;;\r\n\r\nOrder ID;Customer;Feature;Seats;Expires;\r\n"
-        "'007;Müller;cad;5,00;31.12.90;\r\n;;;\r\n".encode("cp1252"),
+        "'007;Müller;cad;5,00;31.12.90;\r\n;;;\r\n".encode(),
         f'{HEAD}="007",Müller,cad,5,12/31/2090 0:00\n'.replace(",", "\t").encode("utf-16"),
         f'notes,{HEAD}"two\nlines",007, Müller ,cad,5,69763\n,Total,,,5,\n'.encode(),
     ],
@@ -190,6 +190,7 @@ def test_a_bad_row_is_named_by_its_line_and_nothing_is_signed(row, reason):
         ("feature,count,seats\ncad,1,2", "two columns give `count`"),
         ("feature,count,customer,email\ncad,1,A,ann", "`email` is 'ann'"),
         (HEAD, "has no orders"),
+        ("feature,count,customer\ncad,1,Łukasz".encode("cp1250"), "line 2: not UTF-8 text"),
         (b"PK\x03\x04\0\xffxl/workbook.xml", "this is a workbook"),
     ],
 )
