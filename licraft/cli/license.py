@@ -4,7 +4,7 @@ import hashlib
 import os
 import re
 from collections.abc import Callable, Container, Iterable, Iterator, Sequence
-from contextlib import contextmanager, nullcontext, suppress
+from contextlib import nullcontext, suppress
 from dataclasses import replace
 from datetime import UTC, datetime
 from itertools import groupby
@@ -23,7 +23,7 @@ from licraft.cli.common.parameters.input_files import (
 )
 from licraft.cli.common.parameters.options import PoolOptions, as_json_option, with_pool_options
 from licraft.cli.common.parameters.param_types import CountParam, FractionParam
-from licraft.cli.common.terminal.confirmation import after_change, require_confirmation
+from licraft.cli.common.terminal.confirmation import require_confirmation
 from licraft.cli.common.terminal.errors import INSTALL_LICENSE_HINT, CommandError
 from licraft.cli.common.terminal.messages import is_stderr_terminal
 from licraft.cli.common.terminal.output import (
@@ -43,7 +43,7 @@ from licraft.cli.common.views.license_codes import (
 from licraft.cli.common.views.setup_steps import print_setup_steps
 from licraft.cli.license_refresh import refresh
 from licraft.cli.seats import validate_distribution
-from licraft.errors import ClientError, Denied, InvalidRequest, LicenseError, PoolUnavailable
+from licraft.errors import ClientError, LicenseError, PoolUnavailable
 from licraft.schema.licenses import CodeView, Installed, LicensePreview
 from licraft.schema.pool import PoolView
 from licraft.util.file_kinds import FileKind, explain_wrong_file, identify_file
@@ -311,7 +311,7 @@ def install(
     if (text := received.file) is None:
         raise click.UsageError("--alone needs a license file, not only license codes")
     with pool_options.create_client() as client:
-        with prefix_license_errors(file), _explain_older_servers(text):
+        with prefix_license_errors(file):
             try:
                 installed = _install_file(client, text, yes, alone, force)
             except LicenseError as error:
@@ -357,14 +357,13 @@ def _install_file(
 ) -> Installed:
     from licraft.licensing.license_checks import unusable_file_error
 
-    preview = _fetch_preview(client, text, alone=alone)
+    preview = client.preview_license(text, alone=alone)
     if preview.unusable and not force:
         for line in preview.lines:
             print_message(line)
         raise unusable_file_error(preview.unusable)
     _confirm_losses(LicensePreview([*preview.lines, *losses], preview.fewer or bool(losses)), yes)
-    # Older servers reject `force`, and do not need it.
-    return client.install_license(text, alone=alone, force=bool(preview.unusable))
+    return client.install_license(text, alone=alone, force=force)
 
 
 def _describe_dropped_codes(client: Client, text: str) -> list[str]:
@@ -406,15 +405,7 @@ def rollback(pool_options: PoolOptions, to: int | None, yes: bool) -> None:
     licraft license rollback --to 7
     """
     with pool_options.create_client() as client:
-        try:
-            preview = client.preview_license_rollback(to)
-        except Denied as error:
-            if error.code != "not_found":
-                raise
-            raise LicenseError(
-                "this server is too old to roll back a license: install the right file with "
-                "`licraft license install FILE --renumber`"
-            ) from None
+        preview = client.preview_license_rollback(to)
         _confirm_losses(preview.changes, yes, f"a rollback to file number {preview.to}")
         try:
             installed = client.roll_back_license(preview.to)
@@ -539,7 +530,7 @@ def add_code(
 
 
 def _select_codes_to_add(texts: Sequence[str]) -> list[str]:
-    """Validate codes before any is added, and put prices after the features that pay for them.
+    """Validate codes before any is added.
 
     An email may repeat a code, or also have one that a pool would refuse, such as last year's.
     """
@@ -553,7 +544,7 @@ def _select_codes_to_add(texts: Sequence[str]) -> list[str]:
             print_message(explain_local_code(code))
         elif _has_expired(code):
             print_message(f"{code.id} is skipped: it expired on {code.expires}")
-    return [code.code for code in sorted(usable or codes, key=lambda code: code.price is not None)]
+    return [code.code for code in usable or codes]
 
 
 def _add_codes(
@@ -567,12 +558,12 @@ def _add_codes(
 
     codes = _select_codes_to_add(texts) if texts[1:] else texts
     what = "the code is" if len(codes) == 1 else f"{len(codes)} codes are"
-    with pool_options.create_client() as client, _explain_older_servers("\n".join(codes)):
-        _confirm_losses(_fetch_preview(client, "\n".join(codes)), yes)
+    with pool_options.create_client() as client:
+        _confirm_losses(client.preview_license("\n".join(codes)), yes)
         if len(codes) == 1:
             installed = client.add_code(codes[0].strip(), distribution, threshold)
         else:
-            installed = _add_several_codes(client, codes)
+            installed = client.add_codes(codes)
         pool_options.print_result(
             installed, f"{what} in license file number {installed.sequence} of the pool"
         )
@@ -583,20 +574,6 @@ def _add_codes(
             for line in _describe_code_replacements(client.license(installed.index).codes, added):
                 print_message(line)
             _print_steps_after_install(client)
-
-
-def _add_several_codes(client: Client, codes: Sequence[str]) -> Installed:
-    """Add codes in one change, so that one rollback undoes it. Older servers take one at a time."""
-    try:
-        return client.add_codes(codes)
-    except InvalidRequest as error:
-        if error.field != "add":
-            raise
-    installed = client.add_code(codes[0])
-    for done, code in enumerate(codes[1:], 1):
-        with after_change(f"the pool has {done} of the {len(codes)} codes"):
-            installed = client.add_code(code)
-    return installed
 
 
 def _print_codes(codes: Sequence[CodeView]) -> None:
@@ -617,38 +594,6 @@ def _print_codes(codes: Sequence[CodeView]) -> None:
     print_table(columns, codes, _OPTIONAL_COLUMNS)
 
 
-@contextmanager
-def _explain_older_servers(text: str) -> Iterator[None]:
-    """Add the remedy to the error with which an older server rejects a limit, price or model."""
-    from licraft.licensing.codes import read_codes_in
-    from licraft.licensing.inheritance import LIMIT_FIELDS
-    from licraft.licensing.license_models import MODEL_FIELDS, explain_local_code
-    from licraft.licensing.prices import PRICE_FIELDS
-
-    try:
-        yield
-    except LicenseError as error:
-        unknown = set(re.findall("unknown field `(.*?)`", str(error)))
-        # An older server stops at the first field that it rejects, which may be the missing cap.
-        is_count_null = "got `null` - at `$.count`" in str(error)
-        codes = list(read_codes_in(text)) if unknown or is_count_null else []
-        if local := next((code for code in codes if code.is_local), None):
-            raise LicenseError(explain_local_code(local)) from error
-        if unknown.intersection(MODEL_FIELDS) or (
-            is_count_null and any(code.is_uncounted for code in codes)
-        ):
-            what = "uncounted and named-user licenses"
-        elif unknown.intersection(PRICE_FIELDS) or is_count_null:
-            what = "price codes"
-        elif unknown.intersection(LIMIT_FIELDS):
-            what = "this vendor limit"
-        else:
-            raise
-        raise LicenseError(
-            f"{error}. The server is too old for {what}: first upgrade all servers"
-        ) from error
-
-
 def _format_install_result(text: str, pool_sequence: int, pool_code_count: int) -> str:
     """Return the message that confirms the installation of the license file `text`.
 
@@ -666,13 +611,6 @@ def _format_install_result(text: str, pool_sequence: int, pool_code_count: int) 
         f"license file number {found[1]} is installed; {merged}"
         f"the pool's file has number {pool_sequence}"
     )
-
-
-def _fetch_preview(client: Client, text: str, *, alone: bool = False) -> LicensePreview:
-    try:
-        return client.preview_license(text, alone=alone)
-    except Denied:
-        return LicensePreview([], fewer=False)  # Older servers do not have the preview endpoint.
 
 
 def _confirm_losses(preview: LicensePreview, yes: bool, action: str = "installing it") -> None:

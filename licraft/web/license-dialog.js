@@ -46,17 +46,9 @@ export function parseLicenseText(text) {
   return { sequence: null, codes: [] };
 }
 
-/** Add codes in one change, so that one rollback undoes it. Older servers take one at a time. */
-async function addCodes(codes) {
-  // An older pool refuses a price code until it has the feature that pays.
-  const texts = codes.toSorted((a, b) => Boolean(a.paid_with) - Boolean(b.paid_with)).map(({ code }) => code);
-  try {
-    await apiRequest("v1/license?add=true", { method: "PUT", body: texts.join("\n"), timeoutMs: 30_000 });
-  } catch (error) {
-    if (!(error instanceof ApiError && error.field === "add")) throw error;
-    for (const code of texts) await apiRequest("v1/license/codes", { method: "POST", body: { code } });
-  }
-}
+/** Add codes in one change, so that one rollback undoes it. */
+const addCodes = (codes) =>
+  apiRequest("v1/license?add=true", { method: "PUT", body: codes.map(({ code }) => code).join("\n"), timeoutMs: 30_000 });
 
 const PreviewLines = ({ preview }) =>
   preview?.lines.length > 0 &&

@@ -300,6 +300,7 @@ def test_the_license_is_shown(pool):
 )
 def test_a_license_is_installed(pool, tmp_path, answer, status, said):
     (tmp_path / "acme.lic").write_text("sequence: 8\n")
+    pool.members[0].plan("/v1/license/preview", Reply(200, {"lines": [], "fewer": False}))
     pool.members[0].plan("/v1/license", answer)
     result = licraft("license", "install", str(tmp_path / "acme.lic"))
     assert result.exit_code == status
@@ -373,7 +374,7 @@ def test_malformed_license_file_is_exit_status_4(pool, tmp_path, command, conten
     write_keys(tmp_path)
     refused = Reply(422, {"status": 422, "code": "invalid_license", "detail": said})
     (tmp_path / "bad.lic").write_bytes(content)
-    pool.members[0].always["/v1/license"] = refused
+    pool.members[0].always["/v1/license/preview"] = refused
     arguments = {
         "install": ["license", "install"],
         "verify": ["license", "verify", "--pub", str(tmp_path / "vendor.pub")],
@@ -385,8 +386,9 @@ def test_malformed_license_file_is_exit_status_4(pool, tmp_path, command, conten
     assert f"{tmp_path / 'bad.lic'}: " in result.stderr
     assert said in result.stderr
     assert len(result.stderr.splitlines()) == 1
-    told = [] if content else ["PUT"] * (command == "install")
-    assert [call["_method"] for call in pool.members[0].calls("/v1/license")] == told
+    previews = pool.members[0].calls("/v1/license/preview")
+    assert len(previews) == (command == "install" and not content)
+    assert pool.members[0].calls("/v1/license") == []
 
 
 # Holding

@@ -5,9 +5,11 @@ import pty
 import subprocess
 import sys
 import time
+from datetime import timedelta
 
 import pytest
 from support.real.processes import ServerPool
+from support.runner.dates import today
 
 from licraft.client import Client
 from licraft.licensing.codes import make_code, read_code
@@ -136,8 +138,32 @@ def test_a_wrong_file_is_refused_unless_forced_and_rolled_back_with_one_command(
     )
     status, said = at_a_terminal(pool, "n\n", "license", "install", "next.lic", "--renumber")
     assert (status, "code cam-1 (1 seat) is not in this file" in said) == (1, True)
+    refused = pool.licraft("license", "rollback")
+    assert (refused.returncode, list_features()) == (1, ["cad", "cam", "sim"])
     pool.licraft("license", "rollback", "--yes")
     assert list_features() == ["cad"]
+
+
+def test_adding_a_code_asks_only_if_something_is_lost(make_pool):
+    pool = make_pool(servers=1)
+    other = trust_another(pool, "alpha")
+
+    def add(*options, key=pool.vendor, **terms):
+        code = make_code(key, **{"feature": "cad", "count": 5} | terms)
+        return pool.licraft("license", "add-code", code, *options)
+
+    end = today() + timedelta(days=20)
+    assert add(id="first", expires=end).returncode == 0
+    renewal = add(id="second", replaces=["first"], expires=end + timedelta(days=365))
+    assert (renewal.returncode, renewal.stderr.count("--yes")) == (0, 0)
+    for terms, loss in (
+        ({"count": 2, "replaces": ["second"], "expires": None}, "5 seats now, 2 with this code"),
+        ({"key": other, "count": 50}, "licensed by several vendor keys"),
+    ):
+        refused = add(**terms)
+        assert (refused.returncode, loss in refused.stderr) == (1, True), refused.stderr
+        assert pool.feature("alpha", "cad")["entitled"] == 5
+    assert add("--yes", key=other, count=50).returncode == 0
 
 
 @pytest.mark.gate

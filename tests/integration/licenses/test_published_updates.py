@@ -183,6 +183,7 @@ def test_a_pool_receives_what_two_vendors_sell_and_nobody_loses_a_seat(acme):
     refreshed = pool.licraft("license", "refresh", "--json")
     assert refreshed.returncode == 1, refreshed.stderr
     assert [len(row["held"]) for row in json.loads(refreshed.stdout)["vendors"]] == [0, 1]
+    assert "use --yes" in pool.licraft("license", "refresh", "--accept").stderr
     assert acme.count_seats("sim") == 2
     accepted = pool.licraft("license", "refresh", "--accept", "--yes")
     assert "installed smaller in license file" in accepted.stdout, accepted.stderr

@@ -81,6 +81,7 @@ def test_a_site_is_managed_from_its_first_lease_to_its_removal(make_pool):
     assert "runs on its own with 2 cad" in run(parent, "site revoke lyon --yes")
     assert "refuses this site" in run(site, f"site join lyon.site --wait {READY_S}", 5)
     assert "request fewer" not in run(site, "exec cad -n 5 -- true", 1)
+    assert "would stop granting seats" in run(site, "site leave", 1)
     assert "cannot return them now" in run(site, "site leave --yes", 3)
     assert "may still hold seats" in run(parent, "site remove lyon", 2)
     assert "usage can then exceed the license" in run(parent, "site write-off lyon", 1)
