@@ -5,9 +5,10 @@ copies remain valid until they expire. When the CA is replaced, the new CA signs
 certificates only after the clients have received it.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
-from datetime import datetime
+from datetime import datetime, timedelta
+from itertools import product
 from pathlib import Path
 
 from cryptography import x509
@@ -24,6 +25,7 @@ from licraft.provisioning.certificate_authority import (
 from licraft.provisioning.external_certificates import has_external_certificate, read_certificates
 from licraft.provisioning.pool_directory import ConfiguredServer
 from licraft.provisioning.pool_files import PRIVATE_MODE, load_pool_ca, replace_file
+from licraft.system.certificate_names import is_from_pool_ca
 from licraft.util.value_parsing import parse_server_url
 
 CA_FILE = "ca.crt"
@@ -34,6 +36,49 @@ COMBINED_CA_FILE = "ca-both.crt"
 
 It is used as long as HTTPS certificates are still signed by a replaced CA.
 """
+RENEW_BEFORE = timedelta(days=90)
+"""When setup renews: well before the pool's alert, which appears only if renewal keeps failing."""
+
+
+def list_expiring_certificates(servers: Iterable[ConfiguredServer], before: datetime) -> list[Path]:
+    """Return the files of the pool's own CA, and of its certificates, that expire before a time."""
+    found: dict[Path, list[x509.Certificate]] = {}
+    for server, setting in product(servers, ("peer_tls", "api.tls")):
+        path = server.referenced_files().get(f"{setting}.cert")
+        if path and not has_external_certificate(server, setting):
+            found[path] = read_certificates(path)[:1]
+            ca_file = server.config.parent / CA_FILE
+            found[ca_file] = [*filter(is_from_pool_ca, read_certificates(ca_file))]
+    return [
+        path
+        for path, certificates in found.items()
+        if certificates and all(each.not_valid_after_utc < before for each in certificates)
+    ]
+
+
+def renew_expired_certificates(
+    directory: Path, servers: Sequence[ConfiguredServer], now: datetime
+) -> dict[Path, datetime]:
+    """Renew the certificates if one has expired, and return the new files' expiration times.
+
+    This needs no server or machine, because nobody can reach a server with such a certificate. The
+    CA is renewed only if it has expired too, since clients then need a copy. Raises SettingsError.
+    """
+    if not (expired := list_expiring_certificates(servers, now)):
+        return {}
+    if not (directory / "ca.key").exists():
+        problem = (
+            "has expired, and cannot be renewed without ca.key: put that file back, or replace "
+            "the CA with `licraft renew --new-authority`"
+        )
+        raise SettingsError(str(expired[0]), [problem])
+    renewer = CertificateRenewer(directory, servers, now)
+    renewed = {}
+    if directory / CA_FILE in expired and (until := renewer.renew_ca()):
+        renewed[directory / CA_FILE] = until
+    renewed.update(renewer.renew_peer_certificates())
+    renewed.update(renewer.renew_https_certificates())
+    return renewed
 
 
 class CertificateRenewer:

@@ -4,13 +4,14 @@ from contextlib import closing, suppress
 from dataclasses import dataclass
 from datetime import datetime
 from pathlib import Path
+from typing import ClassVar
 
 from msgspec import Struct, json
 
 from licraft.cli.backup.archive import BackupArchive, read_archive, read_usage_chunks
 from licraft.cli.backup.directory import DirectoryBackup
 from licraft.cli.common.terminal.errors import CommandError
-from licraft.core.backup_parts import decode_backup as decode_saved
+from licraft.core.backup_parts import decode_backup
 from licraft.core.pool.backup import extract_backup
 from licraft.core.pool.state import PoolState
 from licraft.core.rules.restore import is_restorable
@@ -38,19 +39,15 @@ class BackupManifest(Struct):
 
 @dataclass(frozen=True, slots=True)
 class Backup:
-    """The decoded contents of a pool backup, except for the usage log."""
+    """What a backup of either format contains, except for the usage log."""
 
+    is_cold: ClassVar[bool] = False
+
+    path: Path
+    time: datetime
     directory: DirectoryBackup
-    manifest: BackupManifest
-    saved: SavedPool
     state: PoolState
     license: str
-    policy: str
-
-    @property
-    def time(self) -> datetime:
-        """The time at which the backup was made."""
-        return datetime.fromisoformat(self.saved.time)
 
     @property
     def has_pool_key(self) -> bool:
@@ -69,8 +66,17 @@ class Backup:
         return any(state.restored) and state.restored[0] in times
 
 
-def decode_backup(archive: BackupArchive) -> Backup:
-    """Decode a backup archive.
+@dataclass(frozen=True, slots=True)
+class ArchivedBackup(Backup):
+    """A backup that `licraft pool save` has written."""
+
+    manifest: BackupManifest
+    saved: SavedPool
+    policy: str
+
+
+def decode_archive(archive: BackupArchive, path: Path) -> ArchivedBackup:
+    """Decode the archive of the backup at `path`.
 
     Raise ValueError if it is malformed or its state cannot be restored.
     """
@@ -80,18 +86,19 @@ def decode_backup(archive: BackupArchive) -> Backup:
     except KeyError as error:
         raise ValueError(f"{error} is missing") from None
     manifest = json.decode(archive.state.get("manifest.json", b"{}"), type=BackupManifest)
-    state = decode_saved(saved.state)
-    if not is_restorable(extract_backup(state)) or not datetime.fromisoformat(saved.time).tzinfo:
+    state = decode_backup(saved.state)
+    time = datetime.fromisoformat(saved.time)
+    if not is_restorable(extract_backup(state)) or not time.tzinfo:
         raise ValueError("its state is inconsistent")
     directory = DirectoryBackup(archive.pool_files, manifest.named)
-    return Backup(directory, manifest, saved, state, license, policy)
+    return ArchivedBackup(path, time, directory, state, license, manifest, saved, policy)
 
 
-def read_backup(file: Path) -> Backup:
+def read_backup(file: Path) -> ArchivedBackup:
     """Read and verify a backup file; raise SettingsError or CommandError if it is unusable."""
     archive = read_archive(file)
     try:
-        return decode_backup(archive)
+        return decode_archive(archive, file)
     except ValueError as error:
         raise CommandError(f"{file} is damaged, or from a newer licraft: {error}") from None
 

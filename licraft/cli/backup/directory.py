@@ -87,7 +87,7 @@ def back_up_directory(
             if path.suffix == MARKER_SUFFIX or path.name == PERMIT_NAME:
                 continue
             if path.is_file() and not _is_backup(path):
-                backup.files[path.name] = _read_regular_file(path)
+                backup.files[path.name] = read_regular_file(path)
     except OSError as error:
         raise SettingsError(str(error.filename), [f"cannot be read: {error.strerror}"]) from error
     for server in backup.load_servers(directory).values():
@@ -98,7 +98,7 @@ def back_up_directory(
             )
             name = place.relative_to(directory).as_posix() if place else _name_external_file(path)
             try:
-                backup.files[name] = _read_regular_file(server.locate_file(path))
+                backup.files[name] = read_regular_file(server.locate_file(path))
                 named[key] = name
             except OSError as error:
                 # The license file is optional, because the backup has the installed license.
@@ -114,7 +114,7 @@ def back_up_directory(
     return backup, list(warnings.values())
 
 
-def restore_directory(
+def unpack_for_new_pool(
     backup: DirectoryBackup, directory: Path, servers: Sequence[ListedServer]
 ) -> list[str]:
     """Restore a pool's files into an empty directory, and return the names of the skipped files.
@@ -161,7 +161,7 @@ def unpack_files(files: Mapping[str, ArchivedFile], directory: Path) -> None:
 def find_misplaced_files(backup: DirectoryBackup, directory: Path) -> Iterator[tuple[Path, Path]]:
     """Find restored files that are not where a server's configuration expects them.
 
-    Call this after `restore_directory`. Yields the path of the restored copy and the expected path.
+    Call this after `unpack_for_new_pool`. Yields the restored copy's path and the expected path.
     """
     for server in backup.load_servers(directory).values():
         for key, path in list_configured_files(server.settings).items():
@@ -195,7 +195,8 @@ def _is_backup(path: Path) -> bool:
     return unfinished or ".tgz." in path.name or ".tar.gz." in path.name or is_archive(path)
 
 
-def _read_regular_file(path: Path) -> ArchivedFile:
+def read_regular_file(path: Path) -> ArchivedFile:
+    """Return a file's content and permissions. Raises OSError."""
     status = path.stat()
     if not stat.S_ISREG(status.st_mode):
         raise OSError(0, "it is not a regular file", str(path))

@@ -1,4 +1,4 @@
-"""The disk space of setup's backups: thinning them out, and warning before that is necessary."""
+"""Which of setup's daily backups are deleted: the outdated ones, and those that do not fit."""
 
 import shutil
 from collections.abc import Sequence
@@ -41,7 +41,7 @@ def list_backups(directory: Path, pool: str) -> dict[Path, datetime]:
     return times
 
 
-def is_superseded(path: Path, newest: Backup) -> bool:
+def _is_superseded(path: Path, newest: Backup) -> bool:
     """Return whether a file is an earlier backup that has nothing which `newest` is missing."""
     with suppress(SettingsError, CommandError):
         return not path.is_symlink() and not reason_not_to_overwrite(read_backup(path), newest)
@@ -82,6 +82,20 @@ class BackupSpace:
                     "`licraft setup --backup-dir`"
                 )
 
+    def delete_outdated(self, newest: Path) -> None:
+        """Keep the last `keep_days` days that have a backup, so that a long outage deletes nothing.
+
+        A backup also stays if it has something that the newest is missing, such as the license.
+        """
+        times = list_backups(self._directory, self._pool)
+        days = {path: time.date() for path, time in times.items()}
+        kept = sorted({day for day in days.values() if day <= days[newest]})[-self._keep_days :]
+        current = read_backup(newest)
+        for path in sorted(path for path, day in days.items() if day < kept[0]):
+            if _is_superseded(path, current):
+                delete_files([path])
+                click.echo(f"deleted the old backup {path}")
+
     def thin_out(self, extra_bytes: int = 0) -> None:
         """Delete older backups until the rest and `extra_bytes` fit, or only the newest is left."""
         sizes = self._list_sizes()
@@ -97,7 +111,7 @@ class BackupSpace:
             index = _choose_expendable([(now - times[p]) / _DAY for p in paths], self._keep_days)
             # Reading takes long, so only this backup and those that stand in for it are verified.
             if path := next((p for p in paths[index - 1 : index + 2] if p not in verified), None):
-                if is_superseded(path, newest):
+                if _is_superseded(path, newest):
                     verified.add(path)
                 else:
                     paths.remove(path)

@@ -1,7 +1,5 @@
 """`licraft pool save`: write a backup from which a lost pool can be restored."""
 
-from collections.abc import Iterator
-from contextlib import suppress
 from datetime import datetime
 from pathlib import Path
 
@@ -12,7 +10,7 @@ from licraft.cli.backup.archive import BackupArchive, write_archive
 from licraft.cli.backup.contents import (
     Backup,
     BackupManifest,
-    decode_backup,
+    decode_archive,
     first_usage_time,
     read_backup,
     reason_not_to_overwrite,
@@ -24,21 +22,19 @@ from licraft.cli.backup.usage_log import (
     fetch_closing_events,
     split_into_log_files,
 )
+from licraft.cli.backup.verification import list_problems
 from licraft.cli.common.parameters.options import (
     PoolOptions,
     find_pool_directory,
     with_connection_options,
 )
-from licraft.cli.common.terminal.errors import CommandError
+from licraft.cli.common.terminal.errors import DENIED, CommandError
 from licraft.cli.common.terminal.output import print_message, sanitize_for_terminal
 from licraft.cli.report.usage_logs import fetch_longest_log
-from licraft.errors import LicenseError, LicraftError, SettingsError, TextError
-from licraft.licensing.keys import load_public_keys
-from licraft.licensing.license_file import read_license_file
+from licraft.errors import LicraftError, SettingsError
 from licraft.provisioning.pool_directory import POOL_SECRET_FILE
 from licraft.replication.snapshot import MAX_SNAPSHOT_BYTES
 from licraft.schema.pool import PoolView
-from licraft.system.server_process_names import parse_machine_name
 
 
 @click.command()
@@ -66,7 +62,8 @@ def save(pool_options: PoolOptions, file: Path, directory: Path, force: bool) ->
 
     The new backup is verified before it replaces FILE, and the old backup is kept as FILE.previous.
     An existing backup is not overwritten with the backup of an empty, older or different pool.
-    The pool then records the time, which `licraft status` shows as the last backup.
+    The pool then records the time, which `licraft status` shows as the last backup. If the
+    directory has no pool key, the backup is written but not recorded, and the exit status is 1.
 
     Only the file's owner can read it. By default, the command uses admin.token and ca.crt from the
     pool directory. JSON fields: `file`, `pool` and `time`.
@@ -99,10 +96,14 @@ def save(pool_options: PoolOptions, file: Path, directory: Path, force: bool) ->
         ),
     }
     archive = BackupArchive(directory_backup.files, state)
-    backup = _verify_backup(archive, directory)
+    backup = _decode_new_archive(archive, target, directory)
     if seen.leader is None:
         warnings.append(f"{seen.server} has no leader, so its state may be out of date")
-    for warning in (*warnings, *_backup_warnings(backup, directory)):
+    if not backup.license and not backup.is_site:
+        warnings.append(
+            "the pool has no license. If it is waiting to be restored, keep the earlier backups"
+        )
+    for warning in dict.fromkeys([*warnings, *list_problems(backup, directory)]):
         print_message(warning)
     ends = fetch_closing_events(pool_options)
     usage = fetch_longest_log(pool_options.with_one_url_per_server(seen), LONG_AGO)
@@ -125,6 +126,8 @@ def save(pool_options: PoolOptions, file: Path, directory: Path, force: bool) ->
         {"file": str(file), "pool": saved.pool, "time": saved.time},
         f"backed up the pool {sanitize_for_terminal(saved.pool)} to {file}; {contents}",
     )
+    if not backup.has_pool_key:
+        click.get_current_context().exit(DENIED)
 
 
 def _record_backup(pool_options: PoolOptions, seen: PoolView) -> None:
@@ -143,12 +146,12 @@ def _record_backup(pool_options: PoolOptions, seen: PoolView) -> None:
     print_message(f"the backup was written, but the pool has not recorded its time: {reason}")
 
 
-def _verify_backup(archive: BackupArchive, directory: Path) -> Backup:
-    """Check that a new backup can be restored, by decoding it; raise CommandError if not."""
+def _decode_new_archive(archive: BackupArchive, path: Path, directory: Path) -> Backup:
+    """Decode a new backup; raise CommandError if it is of no use for a restore."""
     if len(archive.state["state.json"]) > MAX_SNAPSHOT_BYTES:
         raise CommandError("nothing was saved: the pool's state is too large to be restored")
     try:
-        backup = decode_backup(archive)
+        backup = decode_archive(archive, path)
     except ValueError as error:
         raise CommandError(f"nothing was saved: the pool's state is unusable: {error}") from None
     name = backup.state.pool
@@ -163,43 +166,6 @@ def _verify_backup(archive: BackupArchive, directory: Path) -> Backup:
             f"{directory} contains no configuration for any server of the pool {name}"
         )
     return backup
-
-
-def _backup_warnings(backup: Backup, directory: Path) -> Iterator[str]:
-    """Yield a warning for each thing that would be missing after restoring `backup`."""
-    if not backup.license and not backup.is_site:
-        yield "the pool has no license. If it is waiting to be restored, keep the earlier backups"
-    if not backup.has_pool_key:
-        loss = "licenses that are bound to this pool are invalid"
-        yield (
-            f"{directory / POOL_SECRET_FILE} is missing or belongs to another pool: without it, "
-            f"{'the site must join again' if backup.is_site else loss} after a restore. Copy it "
-            "from the data_dir of any server, and back up again"
-        )
-    servers = backup.directory.load_servers(directory)
-    for name in backup.state.servers:
-        if name in servers or parse_machine_name(name) != name:
-            continue
-        if f"{name}.yaml" not in backup.directory.files:
-            if not backup.directory.is_from_pod:
-                yield (
-                    f"{directory} has no configuration for {name}, so a restored pool would not "
-                    "include that server"
-                )
-            continue
-        try:
-            backup.directory.read_server_config(f"{name}.yaml", directory)
-        except (SettingsError, TextError) as error:
-            yield f"files that {name}.yaml refers to may be missing from the backup: {error}"
-    keys = []
-    for path in {s.locate_file(p) for s in servers.values() for p in s.settings.vendor_keys}:
-        with suppress(LicraftError):
-            keys += load_public_keys(path)
-    if backup.license and servers:
-        try:
-            read_license_file(backup.license, keys, backup.state.pool)
-        except LicenseError as error:
-            yield f"a restored pool would refuse the license with the saved `vendor_keys`: {error}"
 
 
 def _check_backup_replaceable(file: Path, new: Backup, usage_from: datetime) -> None:

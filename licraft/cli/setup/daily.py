@@ -2,21 +2,20 @@
 
 import os
 from contextlib import nullcontext, suppress
-from datetime import UTC, datetime, timedelta
+from datetime import UTC, datetime
 from pathlib import Path
 
 import click
 from msgspec import UNSET
 
-from licraft.cli.backup.contents import public_pool_keys, read_backup
+from licraft.cli.backup.contents import public_pool_keys
 from licraft.cli.backup.directory import back_up_directory
-from licraft.cli.backup.retention import TIME_FORMAT, BackupSpace, is_superseded, list_backups
+from licraft.cli.backup.retention import TIME_FORMAT, BackupSpace
 from licraft.cli.backup.save import save
 from licraft.cli.common.terminal.errors import CommandError
 from licraft.cli.common.terminal.messages import is_stderr_terminal, print_message
 from licraft.cli.deploy.deployment import Deployment
 from licraft.cli.deploy.managed_pool import ManagedPool
-from licraft.cli.deploy.own_files import delete_files
 from licraft.cli.pool.settings import set_pool
 from licraft.cli.renew import renew
 from licraft.cli.setup.installed_changes import (
@@ -28,12 +27,15 @@ from licraft.cli.setup.installed_changes import (
 from licraft.cli.setup.layout import SYSTEM_DATA_DIR, Layout, read_own_server, read_record
 from licraft.cli.setup.programs import capture_command, run_command
 from licraft.errors import LicraftError
-from licraft.provisioning.external_certificates import has_external_certificate, read_certificates
+from licraft.provisioning.certificate_renewal import (
+    CA_FILE,
+    RENEW_BEFORE,
+    list_expiring_certificates,
+    renew_expired_certificates,
+)
 from licraft.provisioning.pool_directory import read_servers
 from licraft.replication.journal import has_stored_log
 
-RENEW_BEFORE = timedelta(days=90)
-"""Well before the pool's alert, which therefore appears only if renewal keeps failing."""
 _INTERVAL = "1d"
 
 
@@ -91,14 +93,18 @@ def renew_if_due(layout: Layout, advice: list[str]) -> None:
 
 
 def _is_renewal_due(directory: Path) -> bool:
-    return any(
-        certificate.not_valid_after_utc < datetime.now(UTC) + RENEW_BEFORE
-        for server in read_servers(directory)
-        for setting in ("peer_tls", "api.tls")
-        if (path := server.referenced_files().get(f"{setting}.cert"))
-        and not has_external_certificate(server, setting)
-        for certificate in read_certificates(path)[:1]
-    )
+    before = datetime.now(UTC) + RENEW_BEFORE
+    return bool(list_expiring_certificates(read_servers(directory), before))
+
+
+def renew_expired(directory: Path) -> list[str]:
+    """Renew expired certificates before the server starts, and return what remains to be done."""
+    renewed = renew_expired_certificates(directory, read_servers(directory), datetime.now(UTC))
+    for path, until in renewed.items():
+        click.echo(f"renewed {path.name} until {until:%Y-%m-%d}")
+    if directory / CA_FILE in renewed:
+        return ["The pool's CA had expired. Give every desktop the new connection file."]
+    return []
 
 
 def back_up(layout: Layout, *, quiet: bool, may_refuse: bool = False) -> Path:
@@ -119,7 +125,7 @@ def back_up(layout: Layout, *, quiet: bool, may_refuse: bool = False) -> Path:
         space.make_room(may_refuse=may_refuse)
         path = directory / f"{pool}-{datetime.now(UTC):{TIME_FORMAT}}.tgz"
         (capture_command if quiet else run_command)(save, path, "--dir", layout.pool)
-        _delete_outdated_backups(path, pool, record.keep_days)
+        space.delete_outdated(path)
         with suppress(OSError):
             space.thin_out()
     finally:
@@ -154,17 +160,3 @@ def _open_backup_space(layout: Layout, directory: Path, keep_days: int) -> Backu
     keys = public_pool_keys(back_up_directory(layout.pool)[0])
     data = SYSTEM_DATA_DIR if has_moved else settings.data_dir
     return BackupSpace(directory, data, settings.pool, keys, keep_days)
-
-
-def _delete_outdated_backups(newest: Path, pool: str, keep_days: int) -> None:
-    """Keep the last `keep_days` days that have a backup, so that a long outage deletes nothing.
-
-    A backup also stays if it has something that the newest is missing, such as the license.
-    """
-    days = {path: time.date() for path, time in list_backups(newest.parent, pool).items()}
-    kept = sorted({day for day in days.values() if day <= days[newest]})[-keep_days:]
-    current = read_backup(newest)
-    for path in sorted(path for path, day in days.items() if day < kept[0]):
-        if is_superseded(path, current):
-            delete_files([path])
-            click.echo(f"deleted the old backup {path}")

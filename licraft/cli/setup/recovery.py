@@ -1,25 +1,29 @@
-"""`licraft setup --restore`: both halves of `licraft pool restore`, for a single server."""
+"""`licraft setup --restore`: replacing this machine's server with the one in a backup."""
 
-import math
 import os
 import shutil
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
-from datetime import UTC, datetime
+from functools import partial
 from pathlib import Path
 
 import click
 
-from licraft.cli.backup import cold
-from licraft.cli.backup.restore import restore
-from licraft.cli.backup.verification import BackupChooser, Candidate, read_stopped_server
+from licraft.cli.backup.cold import POOL_DIR, ColdBackup, read_stopped_server
+from licraft.cli.backup.contents import Backup, read_backup
+from licraft.cli.backup.directory import EXTERNAL_DIR, unpack_files
+from licraft.cli.backup.restore import merge_surviving_files, print_losses, restore_directory
+from licraft.cli.backup.restore_state import announce_wait, load_archive
+from licraft.cli.backup.verification import UNUSABLE, choose_backup, list_problems
+from licraft.cli.common.parameters.options import PoolOptions
 from licraft.cli.common.terminal.confirmation import require_confirmation
 from licraft.cli.common.terminal.errors import CommandError
-from licraft.cli.common.terminal.output import join_names, print_message, sanitize_for_terminal
+from licraft.cli.common.terminal.output import print_message, sanitize_for_terminal
 from licraft.cli.deploy import own_files
 from licraft.cli.deploy.managed_pool import ManagedPool
-from licraft.cli.setup.installers import Installer, copy_data
+from licraft.cli.setup import daily
+from licraft.cli.setup.installers import Installer
 from licraft.cli.setup.layout import (
     SYSTEM_CONFIG_DIR,
     SYSTEM_DATA_DIR,
@@ -31,7 +35,6 @@ from licraft.cli.setup.layout import (
     stage_directory,
 )
 from licraft.cli.setup.network import describe_foreign_host
-from licraft.cli.setup.programs import capture_command, run_command
 from licraft.cli.setup.takeover import distrust_pool_directory
 from licraft.config.addresses import parse_address
 from licraft.config.loading import load_settings
@@ -39,8 +42,6 @@ from licraft.config.settings import Settings
 from licraft.core.pool.state import PoolState
 from licraft.core.seats.pool_held_seats import HoldPurpose
 from licraft.errors import LicraftError, SettingsError
-from licraft.provisioning.certificate_renewal import CertificateRenewer
-from licraft.provisioning.external_certificates import read_certificates
 from licraft.provisioning.pool_directory import (
     POOL_SECRET_FILE,
     SETUP_RECORD_FILE,
@@ -48,10 +49,8 @@ from licraft.provisioning.pool_directory import (
     read_servers,
 )
 from licraft.replication.data_directory import LOCK_NAME
-from licraft.server.health.restore_mark import write_restore_mark
 from licraft.system.own_addresses import is_own_host
 from licraft.util.clock import format_timestamp
-from licraft.util.value_parsing import format_duration
 
 _SEVERAL_SERVERS = "the pool has several servers: recover it as in docs/operate/backup.rst"
 
@@ -71,97 +70,101 @@ def restore_files(
     A cold backup has the state too, so the old seats must expire first: that takes at least
     `wait_s`, unless it is None.
     """
-    chooser = BackupChooser(layout, is_moving=bool(addresses), adds_vendor_keys=adds_vendor_keys)
-    chosen = chooser.choose(source.absolute())
-    file, backup = chosen.path, chosen.backup
-    name, host = _find_only_server(chosen)
-    arguments: list[object] = []
-    if backup and layout.has_pool:
-        if _read_old_record(layout).restoring == str(file):
-            return
-        secret = layout.pool / POOL_SECRET_FILE
-        if secret.exists() and secret.read_bytes() == backup.directory.get_content(secret.name):
-            problem = chooser.find_problem(chosen, surviving=layout.pool)
-            if problem and not chooser.find_problem(chosen):
-                print_message(f"taking no files from {layout.pool}: {problem}")
-            else:
-                arguments = ["--dir", layout.pool]  # Its tokens and certificates may be newer.
-                host = read_own_server(layout.pool).host
+    find_problem = partial(
+        _find_problem, layout, needs_ca=bool(addresses), checks_license=not adds_vendor_keys
+    )
+    saved, others = choose_backup(source.absolute(), find_problem)
+    name, host = _find_only_server(saved)
+    if _read_old_record(layout.pool).restoring == str(saved.path):
+        return
+    backup = _keep_newer_files(layout, saved, find_problem)
+    if backup is not saved:
+        host = read_own_server(layout.pool).host
     for directory in (layout.pool, SYSTEM_CONFIG_DIR) if layout.is_system else (layout.pool,):
         _require_replaceable(directory)
     if not (addresses or is_own_host(host)):
         raise CommandError(
             f"{describe_foreign_host(host)}. Give it the old server's address, or use --address"
         )
-    print_message(f"restoring {file}, from {format_timestamp(chosen.time.timestamp())}")
-    later = [each.state for each in chooser.found if each.time > chosen.time]
-    _warn_of_losses(layout, chosen, later, _read_replaced_state(layout, chosen, name))
+    print_message(f"restoring {saved.path}, from {format_timestamp(saved.time.timestamp())}")
+    print_losses(saved, has_newer_files=backup is not saved)
+    later = [each.state for each in others if each.time > saved.time]
+    _name_known_losses(saved, later, _read_replaced_state(layout, saved, name))
     if not yes:
         require_confirmation("later changes will be lost, and the old server must be off for good")
     with stage_directory(layout.pool) as staged:
-        if backup:
-            capture_command(restore, file, "--into", staged, *arguments)
-        else:
-            cold.copy_pool_files(file, staged)
-        if layout.is_system and file.stat().st_uid and not arguments:
-            distrust_pool_directory(staged, str(file))
-        _reset_record(layout, staged, name, str(file) if backup else "")
-        _renew_expired_ca(staged)
+        restore_directory(saved, backup.directory, staged)
+        is_all_kept = backup is not saved and all(
+            file.startswith(f"{EXTERNAL_DIR}/") or (layout.pool / file).is_file()
+            for file in backup.directory.files
+        )
+        if layout.is_system and saved.path.stat().st_uid and not is_all_kept:
+            distrust_pool_directory(staged, str(saved.path))
+        _reset_record(layout, staged, name, saved)
+        for advice in daily.renew_expired(staged):
+            print_message(advice)
         _set_damaged_files_aside(layout.pool)
         installer.stop_server()
         server = read_own_server(staged)
-        if backup is None and wait_s is not None:
-            _wait_for_old_seats(chosen, chooser.found, server.settings, wait_s)
+        if saved.is_cold and wait_s is not None:
+            _wait_for_old_seats(saved, others, server.settings, wait_s)
         if layout.is_system:
             _set_data_aside(SYSTEM_DATA_DIR)
-        if backup is None:
+        if isinstance(saved, ColdBackup):
             _set_data_aside(installer.locate_data(server))
-            copy_data(file / cold.DATA_DIR, installer.locate_data(server))
-            write_restore_mark(installer.locate_data(server), chosen.time.timestamp(), time.time())
+            saved.restore_data(installer.locate_data(server))
             click.echo(f"restored the pool {server.settings.pool} from the backup of its files")
 
 
-def _read_replaced_state(layout: Layout, chosen: Candidate, server: str) -> PoolState | None:
+def _find_problem(layout: Layout, backup: Backup, **checks: bool) -> str:
+    """Unpack a backup's pool directory, and return its first problem, or ""."""
+    scratch = own_files.name_temporary(layout.pool)
+    own_files.delete_temporary(layout.pool)
+    scratch.mkdir(0o700)
+    try:
+        unpack_files(backup.directory.files, scratch)
+        return next(list_problems(backup, scratch, **checks), "").replace(str(scratch), POOL_DIR)
+    finally:
+        own_files.delete_temporary(layout.pool)
+
+
+def _keep_newer_files(
+    layout: Layout, backup: Backup, find_problem: Callable[[Backup], str]
+) -> Backup:
+    """Add the pool's files on this machine to a backup, because its tokens may be out of date."""
+    secret = own_files.read_file(layout.pool / POOL_SECRET_FILE)
+    if secret != backup.directory.get_content(POOL_SECRET_FILE):
+        return backup
+    try:
+        read_own_server(layout.pool)
+        merged = merge_surviving_files(backup, layout.pool)
+    except UNUSABLE as error:
+        problem = str(error)
+    else:
+        if not (problem := find_problem(merged)) or find_problem(backup):
+            return merged
+    print_message(f"taking no files from {layout.pool}: {problem}")
+    return backup
+
+
+def _read_replaced_state(layout: Layout, backup: Backup, server: str) -> PoolState | None:
     """Return the state of the same pool on this machine, if it is readable and not older."""
     for data in [SYSTEM_DATA_DIR] * layout.is_system + [layout.pool / "data" / server]:
         with suppress(LicraftError, CommandError):
-            state, _ = read_stopped_server(data, chosen.state.pool, server)
-            if state.pool_key == chosen.state.pool_key and state.time_s >= chosen.state.time_s:
+            state, _ = read_stopped_server(data, backup.state.pool, server)
+            if state.pool_key == backup.state.pool_key and state.time_s >= backup.state.time_s:
                 return state
     return None
 
 
-def _warn_of_losses(
-    layout: Layout, chosen: Candidate, later: list[PoolState], replaced: PoolState | None
-) -> None:
-    """Say what the restore undoes. `pool restore` has the general list for an ordinary backup."""
-    state = chosen.state
+def _name_known_losses(backup: Backup, later: list[PoolState], replaced: PoolState | None) -> None:
+    """Name the tokens and offline checkouts that only later backups or the old data know about."""
+    state = backup.state
     lines = []
-    if chosen.backup is None:
-        lines += [
-            "later changes to the license, policy, settings, bookings and sites are lost",
-            "seats checked out offline or renewed since are forgotten: until they expire, usage "
-            "can exceed the license",
-        ]
-        if people := state.administrators:
-            lines.append(
-                f"the personal tokens of {', '.join(sorted(people))} are valid, even if they were "
-                "revoked since: revoke them with `licraft admin remove NAME`"
-            )
-        current = replaced.administrators if replaced else people
-        if revoked := [name for name, each in sorted(people.items()) if current.get(name) != each]:
+    if backup.is_cold and replaced:
+        people = sorted(state.administrators.items())
+        if revoked := [name for name, each in people if replaced.administrators.get(name) != each]:
             lines.append(f"revoked since, and valid again: {', '.join(revoked)}")
-        changed = [
-            name
-            for name in ("admin.token", "client.token")
-            if own_files.read_file(layout.pool / name) != chosen.files.get_content(name)
-        ]
-        if changed:
-            lines.append(
-                f"the shared tokens in {join_names(changed)} go back to those in the backup: "
-                "replace any that you have revoked since with `licraft token new` and "
-                "`licraft token forget`"
-            )
     forgotten = {
         id: held
         for saved in (*later, *filter(None, [replaced]))
@@ -179,30 +182,32 @@ def _warn_of_losses(
         print_message(sanitize_for_terminal(f"- {line}"))
 
 
-def _read_old_record(layout: Layout) -> SetupRecord:
+def _read_old_record(directory: Path) -> SetupRecord:
     """Damage in the directory that a restore replaces must not prevent the restore."""
     with suppress(CommandError):
-        return read_record(layout.pool)
+        return read_record(directory)
     return SetupRecord()
 
 
-def _find_only_server(chosen: Candidate) -> tuple[str, str]:
+def _find_only_server(backup: Backup) -> tuple[str, str]:
     """Return the name and the host of a backup's server."""
-    if chosen.backup is None:
-        server = read_own_server(chosen.path / cold.POOL_DIR)
+    if backup.is_cold:
+        server = read_own_server(backup.path / POOL_DIR)
         return server.name, server.host
-    if len(chosen.backup.state.servers) > 1 or chosen.backup.directory.is_from_pod:
+    if len(backup.state.servers) > 1 or backup.directory.is_from_pod:
         raise CommandError(_SEVERAL_SERVERS)
-    (member,) = chosen.backup.state.servers.values()
+    (member,) = backup.state.servers.values()
     return member.name, parse_address(member.peer).host
 
 
-def _reset_record(layout: Layout, staged: Path, server: str, restoring: str) -> None:
+def _reset_record(layout: Layout, staged: Path, server: str, backup: Backup) -> None:
     """Adapt the backup's record to this machine."""
     record = read_record(staged)
     record.server = server
-    record.restoring = restoring or record.restoring
-    own = _read_old_record(layout)
+    record.restoring = str(backup.path)
+    if backup.is_cold:  # It has the state, unless its server was itself being restored.
+        record.restoring = _read_old_record(backup.path / POOL_DIR).restoring
+    own = _read_old_record(layout.pool)
     record.opened_port = own.opened_port
     record.firewall_zones = own.firewall_zones
     record.backup_mount = ""
@@ -214,20 +219,17 @@ def _reset_record(layout: Layout, staged: Path, server: str, restoring: str) -> 
 
 
 def _wait_for_old_seats(
-    chosen: Candidate, found: list[Candidate], settings: Settings, at_least_s: float
+    backup: Backup, others: list[Backup], settings: Settings, given_s: float
 ) -> None:
     """The pool may have run elsewhere since the cold backup, with seats that it does not know."""
     known_s = [
         each.state.longest_ttl_s
-        for each in found
-        if each.state.pool_key == chosen.state.pool_key and (each.backup or each.state.ttl_index)
+        for each in others
+        if each.state.pool_key == backup.state.pool_key
+        and (each.state.ttl_index or not each.is_cold)
     ]
-    wait_s = max(at_least_s, settings.ttl_s, *known_s) * (1 + settings.drift)
-    print_message(
-        f"waiting {format_duration(math.ceil(wait_s))} for the old server's seats to expire. If "
-        "it had a longer ttl, interrupt this and run it again with --ttl"
-    )
-    time.sleep(wait_s)  # Only time ends the seats of a server that is gone.
+    ttls_s = {"the backups": max([settings.ttl_s, *known_s]), "--ttl": given_s}
+    time.sleep(announce_wait(ttls_s, settings.drift))  # Only time ends the seats of a lost server.
 
 
 def _require_replaceable(directory: Path) -> None:
@@ -251,16 +253,6 @@ def _require_replaceable(directory: Path) -> None:
             "nothing was restored: this machine's server is running with a license. To go back to "
             "the backup anyway, stop the server first"
         )
-
-
-def _renew_expired_ca(directory: Path) -> None:
-    """A new address gets new certificates, after which no renewal would seem to be due."""
-    now = datetime.now(UTC)
-    with suppress(SettingsError):  # The CA may be a company's.
-        cas = read_certificates(directory / "ca.crt")
-        is_expired = cas and all(ca.not_valid_after_utc < now for ca in cas)
-        if is_expired and CertificateRenewer(directory, read_servers(directory), now).renew_ca():
-            print_message("renewed the expired CA: give every desktop the new connection file")
 
 
 def _set_damaged_files_aside(directory: Path) -> None:
@@ -291,11 +283,12 @@ def restore_state(layout: Layout, ttl_s: float | None, *, now: bool) -> None:
     if not record.restoring:
         return
     url = read_own_server(layout.pool).settings.own_server_entry.api
-    wait = ["--ttl", f"{ttl_s:g}"] if ttl_s else []
-    arguments = ["--dir", layout.pool, "--server", url, *(["--now"] if now else wait)]
+    pool_options = PoolOptions((url,), as_json=False, ca=None)
+    pool_options.directory = layout.pool
     view = ManagedPool(layout.pool, None).view
     try:
-        run_command(restore, record.restoring, *arguments)
+        backup = merge_surviving_files(read_backup(Path(record.restoring)), layout.pool)
+        load_archive(pool_options, backup, ttl_s, now=now)
     except CommandError, SettingsError:
         # An earlier run has finished the restore, or the administrator has installed a license.
         if not (view and view.license.sequence):

@@ -8,6 +8,7 @@ import stat
 import subprocess
 import tarfile
 import time
+from datetime import UTC, datetime, timedelta
 from functools import partial
 from io import BytesIO
 
@@ -28,6 +29,8 @@ from licraft.core.client_identity import ClientIdentity
 from licraft.core.seats.allocation_table import FeatureSeats
 from licraft.core.seats.pool_held_seats import HoldPurpose, PoolHeldSeats
 from licraft.errors import SettingsError
+from licraft.provisioning.certificate_authority import create_ca, issue_certificate
+from licraft.replication.peer_credentials import PeerCredentials
 
 pytest_plugins = ["support.real.pool_fixtures"]
 
@@ -154,20 +157,49 @@ def test_a_backup_has_every_named_file_and_no_earlier_backup(pool, tmp_path):
     assert "would refuse the license" in run(pool, "pool", "save", "wednesday").stderr
 
 
-def test_restore_warns_about_a_surviving_directory_and_can_keep_its_files(pool, file):
+def test_restore_drops_the_files_of_a_surviving_directory_only_if_told_to(pool, file):
     run(pool, "admin", "add", "erika", "--role", "reads")
     run(pool, "pool", "save", file)
     assert "pool save" in run(pool, "token", "new", "client").stdout
     old, new = pool.directory, file.with_name("new")
-    done = run(pool, "pool", "restore", file, "--into", new)
+    done = run(pool, "pool", "restore", file, "--into", new, status=1)
+    assert not new.exists()
     assert f"{old} still exists, and these files differ from the backup: " in done.stderr
     assert "client.token" in done.stderr
     assert "named administrators (erika)" in done.stderr
+    run(pool, "pool", "restore", file, "--into", new, "--yes")
     assert (new / "client.token").read_text() != (old / "client.token").read_text()
     shutil.rmtree(new)
     run(pool, "pool", "restore", file, "--into", new, "--dir", old)
     assert (new / "client.token").read_text() == (old / "client.token").read_text()
     run(pool, "pool", "restore", file, "--into", new / "x", "--dir", file.parent, status=2)
+
+
+def test_a_damaged_key_is_named_by_the_backup_and_by_the_restore(pool, file):
+    (pool.directory / "alpha.key").write_text("damaged")
+    assert "alpha.key" in run(pool, "pool", "save", file).stderr
+    assert "alpha.key" in run(pool, "pool", "restore", file, "--into", file.parent / "new").stderr
+
+
+@pytest.mark.parametrize("has_key", [True, False])
+def test_a_restore_renews_an_expired_ca_and_its_certificates(pool, file, has_key):
+    long_ago = datetime.now(UTC) - timedelta(days=4000)
+    ca = create_ca("acme", long_ago)
+    for name, each in (("ca", ca), ("alpha", issue_certificate(ca, "alpha", "::1", long_ago))):
+        (pool.directory / f"{name}.crt").write_text(each.cert)
+        (pool.directory / f"{name}.key").write_text(each.key)
+    if not has_key:
+        (pool.directory / "ca.key").unlink()
+    run(pool, "pool", "save", file)
+    new = file.with_name("new")
+    done = run(pool, "pool", "restore", file, "--into", new)
+    assert ("cannot be renewed without ca.key" in done.stderr) != has_key
+    if has_key:
+        assert "Replace the connection files" in done.stdout
+        assert f"--dir {new}" in done.stdout
+        PeerCredentials(
+            new / "ca.crt", new / "alpha.crt", new / "alpha.key"
+        ).load().verify_certificate()
 
 
 @pytest.mark.parametrize("source", ["the backup", "--ttl"])

@@ -61,6 +61,7 @@ def test_a_pods_backup_has_the_secrets_or_says_that_it_is_incomplete(
     shutil.move(pool.directory / "pool.secret", tmp_path)
     done = pool.licraft("pool", "save", "other.tgz", *in_pod)
     assert "is incomplete without its pool.secret" in done.stdout
+    assert done.returncode == 1
     done = pool.licraft("pool", "restore", "other.tgz", "--into", str(tmp_path / "other"))
     assert (done.returncode, "is missing pool.secret" in done.stderr) == (2, True)
 

@@ -54,7 +54,7 @@ def test_clients_continue_after_the_pool_is_restored_from_a_backup(make_pool, tm
         usage = folder / "data/beta/usage"
         wait_for(lambda: any('"offline"' in f.read_text() for f in usage.glob("*")), 20, "a log")
         (folder / "pool.secret").unlink()  # Older releases did not make it.
-        done = run(pool, tmp_path, "pool", "save", str(file), "--dir", str(folder), *at)
+        done = run(pool, tmp_path, "pool", "save", str(file), "--dir", str(folder), *at, status=1)
         assert "pool.secret is missing" in done.stderr
         shutil.copy(folder / "data/gamma/pool.secret", folder)
         done = run(pool, tmp_path, "pool", "save", str(file), "--dir", str(folder), *at)

@@ -172,7 +172,7 @@ def test_a_stopped_server_is_kept_with_all_that_no_backup_has(office, vendor, tm
     config_file.write_text(config_file.read_text().replace("ttl: 600s", "ttl: 12s"))
     shutil.move(next(layout.backups.glob("*.tgz")), tmp_path)
     printed = office.setup("--restore", layout.backups, "--yes")
-    assert "waiting 13s for the old server's seats" in printed
+    assert "no seats are granted for 13s" in printed
     assert "Next steps" not in printed
     with run_application(tmp_path, vendor):
         assert "Healthy" in office.run("status", "--token", token)

@@ -26,10 +26,9 @@ from support.real.desktop import Vendor, environment_with_home
 from support.runner.builds import build_shared
 
 from licraft.cli.backup.archive import ArchivedFile, read_archive, write_archive
-from licraft.cli.backup.cold import write_cold_backup
+from licraft.cli.backup.cold import read_stopped_server, write_cold_backup
 from licraft.cli.backup.contents import read_backup
 from licraft.cli.backup.retention import TIME_FORMAT
-from licraft.cli.backup.verification import read_stopped_server
 from licraft.cli.main import cli
 from licraft.cli.setup.installers import stop_local_server
 from licraft.cli.setup.layout import Layout
@@ -326,11 +325,25 @@ def test_a_crashed_servers_journal_is_as_new_as_its_last_whole_entry(prepare, pr
 @pytest.mark.gate
 def test_a_cold_restore_names_what_it_revives_and_forgets(prepare, preview):
     machine, (*_, cold) = prepare("today", "cold", "same")
-    (machine.layout.pool / "client.token").write_text("a" * 43)
     printed = preview(machine, cold)
     assert "revoked since, and valid again: erika" in printed
-    assert "shared tokens in client.token go back" in printed
     assert "2 of cad" in printed
+    assert "shared tokens" not in printed
+    shutil.rmtree(machine.layout.pool)
+    assert "shared tokens" in preview(machine, cold)
+
+
+@pytest.mark.gate
+@pytest.mark.parametrize("kind", ["cold", "daily"])
+def test_a_shared_token_that_was_replaced_on_the_machine_stays_revoked(prepare, kind):
+    machine, (*_, newest) = prepare("today", kind, "same")
+    tokens = machine.layout.pool / "client.token"
+    tokens.write_text("a" * 43)
+    try:
+        machine.run("setup", "--user", "--restore", newest, "--now", "--yes")
+    finally:
+        stop_local_server(machine.layout.pool)
+    assert tokens.read_text() == "a" * 43
 
 
 @pytest.mark.parametrize(

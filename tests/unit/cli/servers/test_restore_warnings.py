@@ -1,19 +1,19 @@
 """A restore names the later changes by which usage can exceed the license."""
 
+from datetime import UTC, datetime
 from types import SimpleNamespace
 
 import pytest
 
-from licraft.cli.backup.restore import _warn_of_unrestored_changes
+from licraft.cli.backup.restore import print_losses
 
 
 @pytest.mark.parametrize("text", ["offline or renewed since", "`licraft site revoke` again"])
 def test_a_restore_warns_of_renewals_and_revoked_sites(capsys, text):
     backup = SimpleNamespace(
-        saved=SimpleNamespace(time="2020-01-01T00:00:00Z"),
+        time=datetime(2020, 1, 1, tzinfo=UTC),
         is_site=False,
-        state=SimpleNamespace(sites={"lyon": None}),
-        manifest=SimpleNamespace(administrators=[]),
+        state=SimpleNamespace(sites={"lyon": None}, administrators={}),
     )
-    _warn_of_unrestored_changes(backup, older_files=False)
+    print_losses(backup, has_newer_files=True)
     assert text in capsys.readouterr().err

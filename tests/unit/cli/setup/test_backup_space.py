@@ -70,7 +70,7 @@ class Machine:
         (self.layout.pool / "pool.secret").write_bytes(secret)
         for module in (daily, retention):
             monkeypatch.setattr(module, "datetime", Clock)
-            monkeypatch.setattr(module, "read_backup", read_head)
+        monkeypatch.setattr(retention, "read_backup", read_head)
         for name in ("read_servers", "back_up_directory"):  # Only for speed.
             monkeypatch.setattr(daily, name, functools.cache(getattr(daily, name)))
         monkeypatch.setattr(daily, "run_command", self._save)
