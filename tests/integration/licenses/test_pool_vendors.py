@@ -195,3 +195,16 @@ def test_commands_name_the_checkouts_that_they_would_end_and_need_confirmation(
         assert pool.licraft("named-users", "remove", "cad", "ANN", "--yes").returncode == 0
         assert at_a_terminal(pool, "y\n", "offline", "write-off", offline.id)[0] == 0
         assert client.offline()[0].written_off
+
+
+def test_a_policy_that_only_allows_is_installed_only_anyway(make_pool):
+    pool = make_pool({"cad": 5}, servers=1)
+    (pool.directory / "policy.yaml").write_text("number: 1\nrules:\n- {allow: cad, for: ann}\n")
+    refused = pool.licraft("policy", "install", "policy.yaml")
+    assert (refused.returncode, "keeps nobody out" in refused.stderr) == (2, True)
+    assert pool.get("alpha", "/v1/policy")["number"] == 0
+    assert pool.licraft("policy", "install", "policy.yaml", "--anyway").returncode == 0
+    pool.kill("alpha")
+    pool.start()
+    pool.wait_ready()
+    assert pool.get("alpha", "/v1/policy")["number"] == 1
