@@ -119,7 +119,10 @@ ROUTES: tuple[Route, ...] = (
         path="/v1/license",
         access=AccessLevel.ADMIN,
         summary="Install a license file with a higher sequence number",
-        details="The body is the license file itself.",
+        details=(
+            "The body is the license file itself. A file whose comment says that it keeps the "
+            "installed codes is added to them."
+        ),
         handler=_install,
         request=str,
         responses={200: Installed},

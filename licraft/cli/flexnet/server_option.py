@@ -60,6 +60,8 @@ def _apply_license_path(pool_options: PoolOptions, given: tuple[str, ...]) -> Po
     from licraft.client import server_urls
 
     if len(given) == 1 and given[0].endswith(SUFFIX):
+        if pool_options.source:
+            raise click.UsageError("-c FILE cannot be used together with --connection or --dir")
         pool_options.source = given[0]
         return pool_options.for_urls()
     explicit = pool_options.source or click.get_current_context().params.get("servers")

@@ -90,6 +90,8 @@ _csv_option = click.option("--csv", "as_csv", is_flag=True, help="Print CSV, for
 
 def _select_logs(pool_options: PoolOptions, folders: tuple[Path, ...]) -> tuple[Path, ...]:
     """Return the directories of usage logs. A pool directory selects the pool to query instead."""
+    if folders and pool_options.source:
+        raise click.UsageError("--connection and --dir cannot be used together")
     if len(folders) == 1 and (folders[0] / "admin.token").exists():
         pool_options.load_defaults_from_directory(folders[0])
         return ()

@@ -47,9 +47,9 @@ class AsyncLicenseMethods(AsyncMethodsBase):
     ) -> Installed:
         """Install a license file on the pool.
 
-        If `alone` is true, the license codes of all other vendors are removed. A file without a
-        usable code needs `force`. Raises LicenseError with code `stale_sequence` or
-        `invalid_license`.
+        The file replaces its vendor's codes, unless it says that it keeps the installed ones. If
+        `alone` is true, it replaces all codes. A file without a usable code needs `force`. Raises
+        LicenseError with code `stale_sequence` or `invalid_license`.
         """
         return await self._put_license(text, alone=alone, force=force)
 

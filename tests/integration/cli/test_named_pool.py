@@ -20,6 +20,8 @@ def test_dir_overrides_the_variables_of_another_pool(pools):
     there = "--dir", str(staging.directory)
     report = production.licraft("report", "checkouts", *there)
     assert "stager" in report.stdout, report.stderr
+    for words in (("report", "checkouts", "--connection", POOL), ("lmstat", "-c", "a.licraft")):
+        assert "cannot be used together" in production.licraft(*words, *there).stderr
     removal = "server", "remove", "beta", "--no-wait", *there
     refused = production.licraft(*removal)
     assert (refused.returncode, f"from the pool {POOL}" in refused.stderr) == (1, True)
