@@ -217,7 +217,7 @@ class PoolView(Struct):
     """The configured leader priority list, highest first, without witnesses."""
     last_backup: str | UnsetType = UNSET
     """When a complete backup was last written, as 2026-12-31T23:59:59Z; empty if none is recorded.
-    Omitted for guests, and while the pool has servers of earlier releases.
+    Omitted for guests.
     """
     backup_interval: float | UnsetType = UNSET
     """The seconds between scheduled backups, or 0; omitted if never set, and for guests."""

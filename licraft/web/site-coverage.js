@@ -9,7 +9,7 @@ const MAX_NAMES = 10;
 const REASONS = {
   no_contact: "no contact",
   no_response: "no response in time",
-  old_release: "the site or a server of this pool runs an older release",
+  old_release: "the site runs an older release",
   busy: "too many requests for sites",
 };
 
