@@ -3,6 +3,8 @@
 import pytest
 from support.real.processes import POOL
 
+pytest_plugins = ["support.real.pool_fixtures"]
+
 
 @pytest.fixture(name="pools")
 def pools_fixture(make_pool):

@@ -8,6 +8,8 @@ import pytest
 
 from licraft.cli.main import cli
 
+pytest_plugins = ["support.real.pool_fixtures"]
+
 
 def run_into(path, pool, command):
     """Run a command with its output in a file that everyone can read, and return the status."""
