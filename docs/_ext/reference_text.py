@@ -22,8 +22,8 @@ from pydantic.fields import FieldInfo
 from licraft.alerts.codes import CODES
 from licraft.api.connection_file import build_connection_route
 from licraft.api.credentials import CredentialsInUse
-from licraft.api.metrics import disk_metrics, site_metrics
 from licraft.api.metrics import server_metrics as metrics
+from licraft.api.metrics import site_metrics
 from licraft.api.openapi.document import build_openapi_document
 from licraft.api.routes import ROUTES
 from licraft.cli.main import HELP_SECTIONS, cli
@@ -322,7 +322,7 @@ def list_metrics() -> list[Metric]:
     A running server exports only those that apply to it, so they are read from the source: each is
     declared by a call with its name and its help text.
     """
-    sources = map(inspect.getsource, (metrics, disk_metrics, site_metrics))
+    sources = map(inspect.getsource, (metrics, site_metrics))
     found = []
     for node in ast.walk(ast.parse("\n".join(sources))):
         match node:

@@ -10,18 +10,19 @@ import re
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from datetime import date
+from itertools import accumulate
 
 from prometheus_client import ProcessCollector, generate_latest
 from prometheus_client.metrics_core import (
     CounterMetricFamily,
     GaugeMetricFamily,
+    HistogramMetricFamily,
     InfoMetricFamily,
     Metric,
 )
 
 from licraft import __version__
 from licraft.alerts import alerts
-from licraft.api.metrics.disk_metrics import collect_disk_metrics
 from licraft.api.metrics.site_metrics import (
     collect_parent_metrics,
     collect_site_counts,
@@ -29,6 +30,7 @@ from licraft.api.metrics.site_metrics import (
 )
 from licraft.core.command_outcomes import DenialCode
 from licraft.core.licenses.license import CodeStatus
+from licraft.replication.fsync_latency import BUCKETS_S, FsyncLatencyTracker
 from licraft.server.license_server import LicenseServer
 from licraft.server.seats.queue_statistics import longest_wait_s, visible_waiters
 
@@ -135,7 +137,7 @@ def _collect_server_metrics(server: LicenseServer) -> Iterator[Metric]:
         "Index of the last Raft log entry that this server has applied",
         status.applied_index,
     )
-    yield from collect_disk_metrics(status.syncs)
+    yield from _collect_disk_metrics(status.syncs)
     yield GaugeMetricFamily(
         "licraft_last_backup_timestamp_seconds",
         "Unix time at which a complete backup of the pool was last written; 0 if none is recorded",
@@ -466,4 +468,22 @@ def _denials_counter() -> CounterMetricFamily:
         "licraft_denials",
         "Requests that no server granted, by reason; one with a client field is counted only once",
         labels=["feature", "reason"],
+    )
+
+
+def _collect_disk_metrics(fsync_latency: FsyncLatencyTracker | None) -> Iterator[Metric]:
+    """Yield the fsync latency metrics of the Raft log, or nothing if the engine has no disk."""
+    if fsync_latency is None:
+        return
+    bounds = [*map(str, BUCKETS_S), "+Inf"]
+    yield HistogramMetricFamily(
+        "licraft_disk_sync_seconds",
+        "Time taken to sync the Raft log to disk",
+        buckets=list(zip(bounds, accumulate(fsync_latency.counts), strict=True)),
+        sum_value=fsync_latency.total_s,
+    )
+    yield GaugeMetricFamily(
+        "licraft_disk_sync_pending_seconds",
+        "Duration of the sync in progress; it keeps growing while the disk hangs",
+        fsync_latency.pending_s,
     )

@@ -644,11 +644,3 @@ class CheckoutManager:
         finally:
             self.recorder.finish_checkin(tokens, response)
         return response
-
-
-def group_tokens_by_server(checkouts: Iterable[HeldCheckout]) -> dict[str, list[str]]:
-    """Group the tokens of checkouts by the URL of the server that owns them."""
-    tokens: dict[str, list[str]] = {}
-    for checkout in checkouts:
-        tokens.setdefault(checkout.url, []).append(checkout.token)
-    return tokens

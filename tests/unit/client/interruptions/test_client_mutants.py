@@ -29,7 +29,7 @@ from unit.client.whole_pool import WholePool
 
 from licraft.client import callbacks, loop_thread, sync_client
 from licraft.client.async_client import AsyncClient
-from licraft.client.checkouts.held_seats import CheckoutManager, group_tokens_by_server
+from licraft.client.checkouts.held_seats import CheckoutManager
 from licraft.client.checkouts.seats import HeldCheckout
 from licraft.client.local.offline import OfflineSeatManager
 from licraft.client.local.offline_calls import AsyncOfflineMethods
@@ -41,7 +41,8 @@ async def released_by_its_caller(self, hold, *others):
     held = [each for each in (hold, *others) if each.mark_checked_in()]
     for each in held:
         self._checkout_manager.stop_renewing(each)
-    homes = group_tokens_by_server(held).items()
+    urls = dict.fromkeys(each.url for each in held)
+    homes = [(url, [each.token for each in held if each.url == url]) for url in urls]
     return all(await asyncio.gather(*(self._checkout_manager.check_in(t, url) for url, t in homes)))
 
 
