@@ -557,9 +557,9 @@ def read_policy(
         raise TextError(detail, name, document.line_number(unknown))
     number = value.get("number")
     if type(number) is not int or not 1 <= number < MAX_NUMBER:
-        raise TextError(
-            "number: expected a whole number, 1 or more", name, document.line_number("number")
-        )
+        quotes = ", without quotes" if isinstance(number, str) else ""
+        detail = f"number: expected a whole number, 1 or more{quotes}"
+        raise TextError(detail, name, document.line_number("number"))
     issues: list[PolicyIssue] = []
     zone: tzinfo = UTC
     try:

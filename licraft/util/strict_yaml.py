@@ -44,7 +44,7 @@ _CURLY_QUOTES = "\u2018\u2019\u201a\u201c\u201d\u201e\u00ab\u00bb"
 _COMMON_MISTAKES = (
     (
         re.compile(r"(>|```|--(?= *$))"),
-        "`{}` begins this line: remove what an email or a chat has added to the file",
+        '"{}" begins this line: remove what an email or a chat has added to the file',
     ),
     (re.compile(" *([\u2022\u00b7\u2013\u2014])"), "`{}` begins this line: write `-` instead"),
     (

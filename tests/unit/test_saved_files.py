@@ -4,12 +4,14 @@ import codecs
 import json
 import re
 import textwrap
+from dataclasses import replace
 from datetime import UTC, datetime
 from pathlib import Path
 
 import pytest
 from click.testing import CliRunner
 
+from licraft.cli.backup.directory import back_up_directory, unpack_files, unpack_for_new_pool
 from licraft.cli.common.parameters.options import read_token
 from licraft.cli.main import cli
 from licraft.cli.vendor.passphrases import read_passphrase_candidates
@@ -151,9 +153,9 @@ def test_changes_by_mail_clients_and_word_processors_are_undone(tmp_path, kind, 
 @pytest.mark.parametrize(
     ("mailed", "said"),
     [
-        ("quoted", "line 1: `>` begins this line: remove what an email"),
-        ("in a fence", "line 1: ````` begins this line"),
-        ("a signature below", "line 13: `--` begins this line"),
+        ("quoted", 'line 1: ">" begins this line: remove what an email'),
+        ("in a fence", 'line 1: "```" begins this line'),
+        ("a signature below", 'line 13: "--" begins this line'),
         ("non-breaking spaces", "typographic space"),
     ],
 )
@@ -161,6 +163,22 @@ def test_a_configuration_is_not_repaired(tmp_path, mailed, said):
     (path := tmp_path / "alpha.yaml").write_text(MAILED[mailed](CONFIGURATION))
     with pytest.raises(SettingsError, match=said):
         load_settings(path, {})
+
+
+@pytest.mark.parametrize("mailed", ["quoted", "non-breaking spaces", "a signature below"])
+def test_a_damaged_configuration_in_a_backup_is_restored(tmp_path, mailed):
+    (pool := tmp_path / "pool").mkdir()
+    (pool / "alpha.yaml").write_text(CONFIGURATION)
+    backup, _ = back_up_directory(pool)
+    damaged = MAILED[mailed](CONFIGURATION).encode()
+    backup = replace(
+        backup, files={"alpha.yaml": replace(backup.files["alpha.yaml"], data=damaged)}
+    )
+    servers = backup.load_servers(tmp_path / "new")["alpha"].settings.servers
+    unpack_for_new_pool(backup, tmp_path / "new", servers)
+    unpack_files(backup.files, tmp_path / "same")
+    for name in ("new", "same"):
+        assert load_settings(tmp_path / name / "alpha.yaml", {}).ttl_s == 5400
 
 
 def test_a_code_that_moved_to_the_next_line_belongs_to_its_key():

@@ -23,6 +23,7 @@ from licraft.provisioning.pool_files import (
     rewrite_config_for_new_pool,
 )
 from licraft.util.portable.files import create_descriptor, is_valid_name, read_permissions
+from licraft.util.strict_yaml import repair_yaml
 from licraft.util.text_input import decode_text
 
 POD_MARKER_FILE = "kubernetes.txt"
@@ -66,7 +67,7 @@ class DirectoryBackup:
 
     def read_server_config(self, name: str, directory: Path) -> ConfiguredServer:
         """Parse one configuration file from the backup. Raises SettingsError or TextError."""
-        text = decode_text(self.get_content(name), name, MAX_CONFIG_BYTES)
+        text = _decode_config(self.get_content(name), name)
         settings = parse_settings(text, source=name, directory=directory.absolute(), environ={})
         return ConfiguredServer(directory / name, settings)
 
@@ -131,9 +132,7 @@ def unpack_for_new_pool(
         name = f"{listed.name}.yaml"
         saved = files.pop(server.config.name if server else name)
         with suppress(TextError):
-            text = rewrite_config_for_new_pool(
-                decode_text(saved.data, name, MAX_CONFIG_BYTES), servers
-            )
+            text = rewrite_config_for_new_pool(_decode_config(saved.data, name), servers)
             if server and server.settings.pool_secret is None and POOL_SECRET_FILE in files:
                 text = f"{text.rstrip()}\n\npool_secret: {POOL_SECRET_FILE}\n"
             saved = replace(saved, data=text.encode())
@@ -186,6 +185,10 @@ def find_changed_files(
     ]
 
 
+def _decode_config(data: bytes, name: str) -> str:
+    return repair_yaml(decode_text(data, name, MAX_CONFIG_BYTES))
+
+
 def _is_backup(path: Path) -> bool:
     """Return whether a file is an earlier backup, even a partial or encrypted one.
 
@@ -209,6 +212,10 @@ def _name_external_file(path: Path) -> str:
 
 
 def _restore_file(directory: Path, name: str, saved: ArchivedFile) -> None:
+    with suppress(TextError):
+        text = decode_text(saved.data, name, MAX_CONFIG_BYTES) if name.endswith(".yaml") else ""
+        if (repaired := repair_yaml(text)) != text:
+            saved = replace(saved, data=repaired.encode())
     # A backup does not store directory permissions, so restrict subdirectories to the owner.
     for parent in reversed(Path(name).parents):
         (directory / parent).mkdir(0o700, exist_ok=True)

@@ -320,5 +320,5 @@ def test_an_empty_group_is_told_to_get_a_name():
 def test_only_a_stored_policy_is_repaired():
     mailed = "> number: 1\n> rules:\n>   - deny: cad\n>     for: eve\n"
     assert len(read_policy(mailed).rules) == 1
-    with pytest.raises(TextError, match="line 1: `>` begins this line"):
+    with pytest.raises(TextError, match='line 1: ">" begins this line'):
         read_policy(mailed, is_new=True)
