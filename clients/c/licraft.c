@@ -5483,7 +5483,6 @@ static enum failure watch_server(struct session *session, struct server_watch *w
 
 /* ---- License proofs: see "Proofs" in docs/reference/http.rst ---- */
 
-#define PROOF_VERSIONS 4
 #define TOLERANCE_DAYS 1 /* for time zones and clock errors */
 #define DEFAULT_GRACE_DAYS 7
 #define DEFAULT_MAX_OFFLINE_S (30 * DAY_S)
@@ -5610,25 +5609,25 @@ static const char *copy_renewal_signatures(struct shown_codes shown, char *into)
     return into;
 }
 
-/* Append a seat to the data that the pool must sign, in each version of the proof format. */
-static void add_to_proof(struct text parts[PROOF_VERSIONS], const char *asked, const char *status,
+/* The seats in the message that the pool must sign. */
+struct proved_seats {
+    struct text rows;
+    int has_units; /* a seat has a units code, which makes it version 4 of the format */
+};
+
+static void add_to_proof(struct proved_seats *proved, const char *asked, const char *status,
                          const char *id, const struct seat *seat, double ttl,
                          struct shown_codes shown, int32_t units) {
     char signature[SIGNATURE_SIZE];
-    for (int version = 1; version <= PROOF_VERSIONS; version++) {
-        struct text *part = &parts[version - 1];
-        add(part, part->size ? ",[" : "[");
-        if (version >= 2) add_json(part, "?,?,", asked, status);
-        add_json(part, "?,?,#,#", id, seat->feature, (double)seat->count, ttl * 1000);
-        if (version >= 3) add_json(part, ",?", copy_code_signature(shown.code, signature));
-        if (version >= 4 && shown.units_code)
-            add_json(part, ",?,#", copy_code_signature(shown.units_code, signature), (double)units);
-        add(part, "]");
+    struct text *rows = &proved->rows;
+    add(rows, rows->size ? ",[" : "[");
+    add_json(rows, "?,?,?,?,#,#,?", asked, status, id, seat->feature, (double)seat->count,
+             ttl * 1000, copy_code_signature(shown.code, signature));
+    if (shown.units_code) {
+        add_json(rows, ",?,#", copy_code_signature(shown.units_code, signature), (double)units);
+        proved->has_units = 1;
     }
-}
-
-static void free_proof_parts(struct text parts[PROOF_VERSIONS]) {
-    for (int i = 0; i < PROOF_VERSIONS; i++) free(parts[i].data);
+    add(rows, "]");
 }
 
 /* If the proof delegates signing to a site's own server, verify that the delegation covers
@@ -5649,14 +5648,14 @@ static int verify_site_delegation(const char *proof, const char *feature, unsign
     return good && named;
 }
 
-/* Verify that the pool, or a site server that it delegated to, signed `parts` and `nonce`. Returns
-   the version of the proof format, or 0 if the proof is invalid. */
+/* Return whether the pool, or a site server that it delegated to, signed `proved` and `nonce`. */
 static int verify_pool_signature(const char *proof, const char *pool_key, const char *nonce,
-                                 const char *feature, const struct text parts[PROOF_VERSIONS]) {
+                                 const char *feature, const struct proved_seats *proved) {
     char server[4 * NAME_SIZE], found[2 * KEY_SIZE];
     unsigned char key[32], signature[64];
-    int good = 0;
-    if (!json_string(json_member(proof, "pool_key"), found, sizeof found) ||
+    struct text text = {0};
+    if (proved->rows.failed ||
+        !json_string(json_member(proof, "pool_key"), found, sizeof found) ||
         strcmp(found, pool_key) ||
         !json_string(json_member(proof, "server"), server, sizeof server) ||
         base64(pool_key, strlen(pool_key), key, sizeof key) != 32 ||
@@ -5664,18 +5663,12 @@ static int verify_pool_signature(const char *proof, const char *pool_key, const 
         base64(found, strlen(found), signature, sizeof signature) != 64 ||
         !verify_site_delegation(proof, feature, key))
         return 0;
-    /* Version 4 is for exactly those responses that have a units code, which makes it longer. */
-    int has_units = parts[3].size != parts[2].size;
-    for (int form = has_units ? 4 : 3; form >= (has_units ? 4 : 1) && !good; form--) {
-        struct text text = {0};
-        add_json(&text, "['licraft proof #',?,?,?,[", (double)form, nonce, server, pool_key);
-        add(&text, parts[form - 1].data ? parts[form - 1].data : "");
-        add(&text, "]]");
-        if (!parts[form - 1].failed && !text.failed &&
-            verify_signature(key, text.data, text.size, signature))
-            good = form;
-        free(text.data);
-    }
+    add_json(&text, "['licraft proof #',?,?,?,[", proved->has_units ? 4.0 : 3.0, nonce, server,
+             pool_key);
+    add(&text, proved->rows.data);
+    add(&text, "]]");
+    int good = !text.failed && verify_signature(key, text.data, text.size, signature);
+    free(text.data);
     return good;
 }
 
@@ -6572,11 +6565,10 @@ static void adopt_delivered_codes(struct seat *seat, struct shown_codes shown) {
     else seat->options = options;
 }
 
-/* Verify that the pool signed the renewals in a heartbeat response. Returns the version of the
-   proof format, which is 1 if nothing was renewed, or 0 if the proof is invalid. */
+/* Return whether the pool signed the renewals in a heartbeat response, if there are any. */
 static int verify_heartbeat_proof(struct seat **batch, int count, const char *response,
                                   const char *nonce) {
-    struct text parts[PROOF_VERSIONS] = {{0}};
+    struct proved_seats proved = {0};
     const char *proof = json_member(response, "proof"),
                *result = json_first(json_member(response, "results"));
     const char *pool_key = NULL, *feature = "";
@@ -6589,7 +6581,7 @@ static int verify_heartbeat_proof(struct seat **batch, int count, const char *re
             json_string(json_member(result, "id"), id, sizeof id);
             json_string(json_member(result, "status"), status, sizeof status);
             feature = batch[i]->feature;
-            add_to_proof(parts, batch[i]->id, status, id, batch[i],
+            add_to_proof(&proved, batch[i]->id, status, id, batch[i],
                          json_number(json_member(result, "ttl"), 0),
                          find_delivered_codes(response, result), 0);
             good &= !pool_key || !strcmp(pool_key, batch[i]->pool_key);
@@ -6599,8 +6591,8 @@ static int verify_heartbeat_proof(struct seat **batch, int count, const char *re
         }
         result = json_next(result);
     }
-    if (pool_key && good) good = verify_pool_signature(proof, pool_key, nonce, feature, parts);
-    free_proof_parts(parts);
+    if (pool_key && good) good = verify_pool_signature(proof, pool_key, nonce, feature, &proved);
+    free(proved.rows.data);
     return good;
 }
 
@@ -6677,13 +6669,12 @@ static enum verdict send_heartbeat(struct session *session, struct server_walk *
             good &= at_home || !is_from_other_pool(result);
         lock();
         good = good && results == asked;
-        int version =
-            good && client->proves ? verify_heartbeat_proof(batch, count, response.body, nonce) : 0;
-        good = good && (version || !client->proves);
+        if (good && client->proves)
+            good = verify_heartbeat_proof(batch, count, response.body, nonce);
         const char *result = good ? json_first(json_member(response.body, "results")) : NULL;
         for (int i = 0; i < count && result; i++) {
             if (!batch[i]->asked) continue;
-            if (version >= 3 && is_renewed(result))
+            if (client->proves && is_renewed(result))
                 adopt_delivered_codes(batch[i], find_delivered_codes(response.body, result));
             apply_heartbeat_result(client, batch[i], server, result, response.sent_at);
             result = json_next(result);
@@ -6857,7 +6848,7 @@ static int check_in(struct session *session, struct server *home, const char *bo
 #define SEVERAL_PATH "/v1/checkouts"
 #define RETRY_ENDING ",\"retry\":true}" /* the last member, so that it is easy to remove */
 
-/* Return whether a server before state version 4 has rejected the `retry` field. */
+/* Return whether a `retry` was refused, because the checkout with its ID has already ended. */
 static int is_retry_rejection(const licraft_error *why) {
     return why->code == LICRAFT_INVALID && strstr(why->text, "`retry`");
 }
@@ -7023,18 +7014,15 @@ struct acquire_request {
     int features;
     int alternatives; /* how many further entries of `wants` may be granted instead of the first */
     const char *version, *required, *booking;
-    const char *instead_of;  /* the token of the expired seat being replaced, or NULL */
-    const char *repeated_id; /* the ID of an earlier request to send instead of `id`, or NULL */
+    const char *instead_of; /* the token of the expired seat being replaced, or NULL */
     double wait_s, began;
     /* If nonzero, when the expired seat was last renewed. See `awaits_network`. */
     double renewed_at;
     double ttl; /* of the granted seats, or 0; a stalled server may keep its own grant that long */
     char id[NONCE_SIZE], nonce[PROOF_NONCE_SIZE];
-    int legacy;        /* a 0.1 server rejected the newer request fields, so omit them */
-    int omits_options; /* a server rejected the `options` field, so only the client checks them */
-    int over;          /* the caller has stopped waiting */
-    int retry;         /* an earlier attempt with this ID may have been executed */
-    int omits_retry;   /* the current URL rejected the `retry` field */
+    int over;        /* the caller has stopped waiting */
+    int retry;       /* an earlier attempt with this ID may have been executed */
+    int omits_retry; /* the current URL refused the request as a retry */
     /* For each URL, when the first attempt was sent that may have granted seats in a response that
        was lost, or 0. */
     double unanswered_at[MAX_SERVERS];
@@ -7048,8 +7036,7 @@ struct acquire_request {
     licraft_error why;
     char reasons[REASONS_SIZE]; /* the errors from all servers that failed */
     int unproved, silent, reachable;
-    int may_become_free; /* the latest response was a denial that waiting could overcome */
-    int was_queued;      /* it has waited at the current URL until a timeout or a failure */
+    int was_queued; /* it has waited at the current URL until a timeout or a failure */
     /* A site's denial. While it has a code, the request goes only to the parent pool. */
     licraft_error referral;
     int was_referred, may_wait_at_site;
@@ -7063,8 +7050,7 @@ static const char *checkout_path(const struct acquire_request *acquire) {
 /* Write the request ID for one server into REQUEST_ID_SIZE bytes. */
 static void format_request_id(const struct acquire_request *acquire, const struct server *server,
                               char *into) {
-    if (acquire->repeated_id) strcpy(into, acquire->repeated_id);
-    else snprintf(into, REQUEST_ID_SIZE, "%s.%d", acquire->id, acquire->suffixes[server->number]);
+    snprintf(into, REQUEST_ID_SIZE, "%s.%d", acquire->id, acquire->suffixes[server->number]);
 }
 
 /* Return when the ID of `server` was first sent, to any URL, with an unknown outcome, or 0. */
@@ -7075,13 +7061,6 @@ static double find_unanswered(const struct acquire_request *acquire, const struc
             acquire->suffixes[i] == acquire->suffixes[server->number])
             first_at = min_of(first_at, acquire->unanswered_at[i]);
     return first_at < FOREVER_S ? first_at : 0;
-}
-
-/* Append the members of the `client` object that 0.1 servers reject. */
-static void add_newer_client_fields(struct text *body, const struct client *client) {
-    for (int i = PROJECT; i <= DISPLAY; i++)
-        if (client->given[i] && *client->given[i])
-            add_json(body, ",?:^", setting_names[i], client->given[i]);
 }
 
 /* Append a JSON array of the requested features or alternatives, except for the first. */
@@ -7111,17 +7090,13 @@ static char *build_checkout_body(struct client *client, struct acquire_request *
     if (acquire->alternatives) add_json(&body, ",'alternatives':"), add_others(&body, acquire);
     add_json(&body, ",'id':?,'wait':%", id, wait_s);
     if (acquire->version) add_json(&body, ",'version':?", acquire->version);
-    if (acquire->required && !acquire->omits_options)
-        add_json(&body, ",'options':"), add(&body, acquire->required);
+    if (acquire->required) add_json(&body, ",'options':"), add(&body, acquire->required);
     if (client->proves) add_json(&body, ",'nonce':?", acquire->nonce);
-    if (waited > 1 && !acquire->legacy && !acquire->over) add_json(&body, ",'waited':%", waited);
-    if (acquire->booking && !acquire->legacy) add_json(&body, ",'booking':?", acquire->booking);
-    if (acquire->instead_of && !acquire->legacy)
-        add_json(&body, ",'instead_of':?", acquire->instead_of);
+    if (waited > 1 && !acquire->over) add_json(&body, ",'waited':%", waited);
+    if (acquire->booking) add_json(&body, ",'booking':?", acquire->booking);
+    if (acquire->instead_of) add_json(&body, ",'instead_of':?", acquire->instead_of);
     add_json(&body, ",'client':");
     add(&body, client->about);
-    if (!acquire->legacy) add_newer_client_fields(&body, client);
-    add(&body, "}");
     add(&body, acquire->retry && !acquire->omits_retry ? RETRY_ENDING : "}");
     return body.data;
 }
@@ -7149,7 +7124,7 @@ static void check_in_orphans(struct client *client, struct acquire_request *acqu
 /* Ask the server that has granted these seats to end what its peers granted for the same request.
    That works even after this process has exited, and also for the ID that is kept. A checkin of
    that duplicate would mark the ID as ended on all servers, and the application would lose its
-   seats in the next failover. Servers before 1.2 reject the request. */
+   seats in the next failover. */
 static void end_duplicates(struct client *client, const struct acquire_request *acquire,
                            struct server *server, const char *granted) {
     struct text body = {0};
@@ -7160,7 +7135,7 @@ static void end_duplicates(struct client *client, const struct acquire_request *
         if (json_string(json_member(granted, "token"), token, sizeof token))
             add_json(&body, count++ ? ",?" : "?", token);
     add_json(&body, "],'abandoned':[");
-    for (int i = 0; !acquire->repeated_id && i <= acquire->last_suffix && i < MAX_ABANDONED; i++) {
+    for (int i = 0; i <= acquire->last_suffix && i < MAX_ABANDONED; i++) {
         snprintf(id, sizeof id, "%s.%d", acquire->id, acquire->last_suffix - i);
         add_json(&body, i ? ",?" : "?", id);
     }
@@ -7174,22 +7149,18 @@ static void end_duplicates(struct client *client, const struct acquire_request *
    `why`. */
 static int verify_grant(const struct acquire_request *acquire, struct seat *seat, const char *proof,
                         licraft_error *why) {
-    struct text parts[PROOF_VERSIONS] = {{0}};
+    struct proved_seats proved = {0};
     struct shown_codes shown = {json_member(proof, "code"), json_member(proof, "units_code"),
                                 json_member(proof, "renewals")};
-    const char *asked = seat->request_id;
     if (!json_string(json_member(proof, "pool_key"), seat->pool_key, sizeof seat->pool_key))
         return set_error(why, LICRAFT_NOT_PROVED, NO_PROOF_CAUSES);
-    add_to_proof(parts, asked, "granted", seat->id, seat, seat->ttl, shown, seat->paid.units);
-    int version =
-        verify_pool_signature(proof, seat->pool_key, acquire->nonce, seat->feature, parts);
-    free_proof_parts(parts);
-    /* A 0.1 proof does not cover the request ID, but there the checkout ID starts with it, unless
-       the seat is shared. */
-    seat->is_signed = version > 1 || (version && !strncmp(seat->id, asked, strlen(asked)));
+    add_to_proof(&proved, seat->request_id, "granted", seat->id, seat, seat->ttl, shown,
+                 seat->paid.units);
+    seat->is_signed =
+        verify_pool_signature(proof, seat->pool_key, acquire->nonce, seat->feature, &proved);
+    free(proved.rows.data);
     if (verify_shown_codes(seat, shown, acquire->version, acquire->required, why)) return why->code;
-    const char *share = json_member(seat->options, "share");
-    if (!seat->is_signed && !(version && share && !json_equals(share, "")))
+    if (!seat->is_signed)
         return set_error(why, LICRAFT_NOT_PROVED, "the licensed pool did not sign this response");
     limit_ttl(seat);
     return LICRAFT_OK;
@@ -7200,7 +7171,6 @@ static int verify_grant(const struct acquire_request *acquire, struct seat *seat
 static int read_seat(struct acquire_request *acquire, const struct feature_count *want,
                      const char *granted, struct seat *seat) {
     const char *body = granted, *url = seat->home->url;
-    char missing[OPTION_SIZE];
     licraft_error why;
     /* A multi-feature response is sorted by feature name, so search for this feature. */
     for (; body; body = json_next(body))
@@ -7228,9 +7198,6 @@ static int read_seat(struct acquire_request *acquire, const struct feature_count
         return set_error(&acquire->why, LICRAFT_NOT_PROVED,
                          "%s: did not prove that the vendor has licensed its pool: %s", url,
                          why.text);
-    if (!seat->client->proves && !has_options(seat->options, acquire->required, missing))
-        return set_error(&acquire->why, LICRAFT_NOT_LICENSED,
-                         "%s: the license does not have the option %s", seat->feature, missing);
     return LICRAFT_OK;
 }
 
@@ -7324,33 +7291,13 @@ static enum outcome accept_grant(struct session *session, struct acquire_request
         remember_route(client, acquire->wants->feature, server->route);
     }
     unlock();
-    return code == LICRAFT_FAILED || code == LICRAFT_NOT_LICENSED ? FINAL : code ? TRY_NEXT : DONE;
+    return code == LICRAFT_FAILED ? FINAL : code ? TRY_NEXT : DONE;
 }
 
-/* Return whether this is the fixed error text with which a 0.1 server rejects a newer field. */
-static int is_legacy_rejection(const licraft_error *why) {
-    return why->code == LICRAFT_INVALID &&
-           (strstr(why->text, "`waited`") || strstr(why->text, "`booking`") ||
-            strstr(why->text, "`instead_of`") || strstr(why->text, "`project`") ||
-            strstr(why->text, "`display`"));
-}
-
-/* Return whether a server before state version 4 has rejected the `options` field. */
-static int is_options_rejection(const licraft_error *why) {
-    return why->code == LICRAFT_INVALID && strstr(why->text, "`options`");
-}
-
-/* Return whether a server before state version 4 has rejected the `alternatives` field. */
-static int is_alternatives_rejection(const licraft_error *why) {
-    return why->code == LICRAFT_INVALID && strstr(why->text, "`alternatives`");
-}
-
-/* If an older server has rejected a field, omit it from now on. Returns whether to retry. */
-static int omit_rejected_fields(struct acquire_request *acquire) {
-    if (!acquire->legacy && is_legacy_rejection(&acquire->why)) return acquire->legacy = 1;
-    if (!acquire->omits_retry && is_retry_rejection(&acquire->why)) return acquire->omits_retry = 1;
-    if (acquire->omits_options || !is_options_rejection(&acquire->why)) return 0;
-    return acquire->omits_options = 1;
+/* If a retry was refused, omit the mark from now on. Returns whether to send the request again. */
+static int omit_refused_retry(struct acquire_request *acquire) {
+    if (acquire->omits_retry || !is_retry_rejection(&acquire->why)) return 0;
+    return acquire->omits_retry = 1;
 }
 
 /* Return whether a request stays with a silent server until the pool marks it as down. After
@@ -7391,14 +7338,12 @@ static enum outcome send_checkout(struct session *session, struct acquire_reques
     acquire->reachable = response->status || response->silent;
     acquire->silent |= response->silent;
     const char *denial = json_member(response->body, "code");
-    acquire->may_become_free =
-        json_equals(denial, "no_seats") || json_equals(denial, "limit_reached");
+    int may_become_free = json_equals(denial, "no_seats") || json_equals(denial, "limit_reached");
     double queue_length = json_number(json_member(response->body, "waiting"), 0);
-    if (acquire->may_become_free)
+    if (may_become_free)
         acquire->watch_s = clamp(WATCH_S, queue_length / WATCHES_PER_S, MAX_WATCH_S);
     if (response->refers)
-        acquire->may_wait_at_site =
-            acquire->may_become_free || json_member(response->body, "opens");
+        acquire->may_wait_at_site = may_become_free || json_member(response->body, "opens");
     if (outcome == DONE) {
         /* 200 means that an earlier attempt got these seats, so their TTL may have begun then. */
         if (response->status == 200 && first_at > 0) response->sent_at = first_at;
@@ -7420,7 +7365,7 @@ static enum outcome send_checkout(struct session *session, struct acquire_reques
             response->took_s < RESPONSE_S && !(has_time && session->client->by_hand))
             acquire->next_suffix = ++acquire->last_suffix;
     } else if (outcome == FINAL && *unanswered_at <= 0 && is_retry_rejection(&acquire->why)) {
-        /* An older server cannot find another server's grant either. */
+        /* Without the mark, this server cannot find another server's grant. */
         acquire->next_suffix = ++acquire->last_suffix;
     } else if (outcome == TRY_NEXT && response->status && !may_be_balancer(server)) {
         *unanswered_at = 0;
@@ -7452,7 +7397,7 @@ static enum outcome request_seats(struct session *session, struct acquire_reques
         acquire->was_queued |= response.was_lost;
         /* The server may have granted the seats. The request ID makes the retry idempotent. */
         if (response.broken && (response.was_lost || !was_broken++)) continue;
-        if (outcome == FINAL && omit_rejected_fields(acquire)) continue;
+        if (outcome == FINAL && omit_refused_retry(acquire)) continue;
         if (outcome == FINAL && response.refers) {
             int is_first = !acquire->was_referred++;
             acquire->unanswered_at[server->number] = 0;
@@ -7467,9 +7412,7 @@ static enum outcome request_seats(struct session *session, struct acquire_reques
             acquire->was_queued = 1, was_broken = 0;
             continue;
         }
-        /* An older server behind a load balancer cannot know what a newer one has granted. */
-        if (outcome == FINAL && !is_alternatives_rejection(&acquire->why))
-            acquire->unanswered_at[server->number] = 0;
+        if (outcome == FINAL) acquire->unanswered_at[server->number] = 0;
         plan_repeat(walk, server, &response);
         /* A TCP load balancer passes on the refusal of a dead server. */
         if (!response.status && !response.silent && is_only_url(server) && may_be_balancer(server))
@@ -7741,73 +7684,6 @@ static int check_out(struct client *client, struct acquire_request *acquire) {
 }
 
 
-/* ---- Alternatives at a server that predates them: ask for each feature in turn ---- */
-
-#define TURN_S 10.0 /* how long to wait for one feature before trying all of them again */
-
-static int is_denial(int code) {
-    return code == LICRAFT_NO_SEATS || code == LICRAFT_UNKNOWN_FEATURE ||
-           code == LICRAFT_NOT_LICENSED || code == LICRAFT_DENIED;
-}
-
-/* Request only the alternative at `index`, as a new request that waits for up to `wait_s`. Returns
-   a result code, and sets `acquire->why` and `acquire->may_become_free`. */
-static int check_out_one(struct client *client, struct acquire_request *acquire, int index,
-                         double wait_s) {
-    struct acquire_request one = {0};
-    double now = clock_s();
-    one.claim = acquire->claim, one.wants[0] = acquire->wants[index], one.features = 1;
-    one.version = acquire->version, one.required = acquire->required;
-    one.booking = acquire->booking, one.route = acquire->route;
-    one.legacy = acquire->legacy, one.omits_options = acquire->omits_options;
-    /* The time that the request has already waited preserves its queue position. */
-    one.began = wait_s > 0 ? acquire->began : now;
-    one.wait_s = now - one.began + wait_s;
-    one.place_at = now + min_of(1, PLACE_S);
-    int code = check_out(client, &one);
-    acquire->legacy = one.legacy, acquire->omits_options = one.omits_options;
-    acquire->why = one.why, acquire->may_become_free = one.may_become_free;
-    return code;
-}
-
-/* Request each alternative without waiting. If none is granted, `acquire->why` has the most useful
-   error, and `awaited` is the first that is worth waiting for and not `hopeless`, or -1. */
-static int try_each_alternative(struct client *client, struct acquire_request *acquire,
-                                const char *hopeless, int *awaited) {
-    licraft_error best = {0};
-    int best_rank = 0;
-    *awaited = -1;
-    for (int i = 0; i <= acquire->alternatives; i++) {
-        int code = check_out_one(client, acquire, i, 0);
-        if (code == LICRAFT_UNAVAILABLE && *awaited < 0) *awaited = i;
-        if (!is_denial(code)) return code;
-        if (acquire->may_become_free && !hopeless[i] && *awaited < 0) *awaited = i;
-        int rank = acquire->may_become_free ? 3 : code != LICRAFT_UNKNOWN_FEATURE ? 2 : 1;
-        if (rank > best_rank) best = acquire->why, best_rank = rank;
-    }
-    return (acquire->why = best).code;
-}
-
-/* Like `check_out`, but also works if a server rejects the request's alternatives. */
-static int check_out_any(struct client *client, struct acquire_request *acquire) {
-    char hopeless[MAX_ALTERNATIVES + 1] = {0};
-    int code = check_out(client, acquire), awaited;
-    if (!code || !acquire->alternatives || !is_alternatives_rejection(&acquire->why)) return code;
-    acquire->may_move_on = 0;
-    for (;;) {
-        code = try_each_alternative(client, acquire, hopeless, &awaited);
-        double now = clock_s(), left_s = acquire->began + acquire->wait_s - now;
-        double turn_s = min_of(left_s, TURN_S);
-        if (!(is_denial(code) || code == LICRAFT_UNAVAILABLE) || awaited < 0 || left_s <= 0)
-            return code;
-        code = check_out_one(client, acquire, awaited, turn_s);
-        int is_early = clock_s() < now + turn_s / 2;
-        /* A server does not queue a request that it can never grant, such as a too large one. */
-        if (is_denial(code)) hopeless[awaited] = (char)is_early;
-        else if (code != LICRAFT_UNAVAILABLE || is_early || left_s <= TURN_S) return code;
-    }
-}
-
 
 /* ---- Choosing among the pools of several connection files ---- */
 
@@ -7858,7 +7734,7 @@ static struct route *next_route(const struct client *client, const struct route 
     return next == first ? next->next : next;
 }
 
-/* Like `check_out_any`, but do not keep every use of a trial waiting for a pool that times out. */
+/* Like `check_out`, but do not keep every use of a trial waiting for a pool that times out. */
 static int check_out_unless_silent(struct client *client, struct acquire_request *acquire) {
     struct route *route = acquire->route;
     double began = clock_s();
@@ -7868,7 +7744,7 @@ static int check_out_unless_silent(struct client *client, struct acquire_request
     if (skips)
         return set_error(&acquire->why, LICRAFT_UNAVAILABLE,
                          "no license server answered a moment ago");
-    int code = check_out_any(client, acquire);
+    int code = check_out(client, acquire);
     int is_silent = code == LICRAFT_UNAVAILABLE && clock_s() - began >= SLOW_FAILURE_S;
     lock();
     route->skip_until = acquire->can_use_trial && is_silent ? clock_s() + SKIP_S : 0;
@@ -7880,7 +7756,7 @@ static int check_out_unless_silent(struct client *client, struct acquire_request
    Returns a result code and sets `acquire->why`. */
 static int check_out_anywhere(struct client *client, struct acquire_request *acquire) {
     wait_for_confirmations(client);
-    if (acquire->route || client->unreachable.code) return check_out_any(client, acquire);
+    if (acquire->route || client->unreachable.code) return check_out(client, acquire);
     struct route *first = recall_route(client, acquire->wants->feature);
     for (;;) {
         struct pool_failures failures = {0};
@@ -7907,8 +7783,8 @@ static int check_out_anywhere(struct client *client, struct acquire_request *acq
 
 
 /* ---- Proved seats whose license code has expired ----
-   Current servers deliver a renewal code with heartbeats. Older ones send codes only with
-   checkouts, so the client replaces its checkout to get a new proof. */
+   Heartbeats normally deliver a renewal code. If none has, the client replaces its checkout, which
+   may then be under any code. */
 
 #define NEW_PROOF_INTERVAL_S 3600.0
 
@@ -7960,7 +7836,7 @@ static void take_over_checkout(struct seat *seat, struct seat *fresh, int proved
 }
 
 /* Send one checkout request that replaces a seat's checkout. Returns whether to send it again
-   without the fields that the server rejected. */
+   without the `retry` mark. */
 static int send_replacement(struct session *session, struct seat *seat,
                             struct acquire_request *acquire, double timeout_s) {
     struct client *client = session->client;
@@ -7987,7 +7863,7 @@ static int send_replacement(struct session *session, struct seat *seat,
     unlock();
     free(fresh.options);
     free(response.text);
-    return outcome == FINAL && omit_rejected_fields(acquire);
+    return outcome == FINAL && omit_refused_retry(acquire);
 }
 
 /* Ask a seat's server for a new proof. The seat is `busy`, so no heartbeat changes it meanwhile. */
@@ -8011,8 +7887,7 @@ static void request_new_proof(struct session *session, struct seat *seat) {
     if (ready &&
         (*acquire.id || (make_nonce(acquire.id) && make_proof_nonce(client, acquire.nonce))))
         while (send_replacement(session, seat, &acquire, clamp(1, seat->heartbeat, RESPONSE_S)))
-            /* A 0.1 server has no `instead_of`, but proves a checkout again if it is repeated. */
-            if (acquire.legacy) acquire.repeated_id = seat->request_id;
+            continue;
     free(version);
     free(required);
 }
@@ -9207,16 +9082,6 @@ static void add_machine(struct text *body, const struct traits *traits) {
 /* The end of every request for a ticket. */
 #define ACCEPTS_RENEWALS ",\"accepts_renewals\":true}"
 
-/* If an older server has rejected ACCEPTS_RENEWALS with the message `error`, remove that field from
-   `body`, and return 1. */
-static int drop_rejected_field(struct text *body, const char *error) {
-    char *field = body->data ? strstr(body->data, ACCEPTS_RENEWALS) : NULL;
-    if (!field || !error || !strstr(error, "`accepts_renewals`")) return 0;
-    strcpy(field, "}");
-    body->size = strlen(body->data);
-    return 1;
-}
-
 /* Build the request that extends offline seats to `seconds` from now. */
 static void build_renewal(const struct saved_seat *saved, const struct traits *traits,
                           double seconds, char path[ID_SIZE + 30], struct text *body) {
@@ -9247,10 +9112,6 @@ static char *request_renewal(struct session *session, const struct saved_seat *s
         struct response response;
         call_server(session, server, path, body.data, min_of(PROBE_S, until - clock_s()), 0,
                     &response);
-        if (response.status == 400 && drop_rejected_field(&body, response.body)) {
-            free(response.text);
-            call_server(session, server, path, body.data, PROBE_S, 0, &response);
-        }
         enum outcome outcome = classify_response(client, server, &response, "ticket", NULL);
         const char *code = json_member(response.body, "code");
         if (outcome == DONE) ticket = copy_value(json_member(response.body, "ticket"));
@@ -9437,24 +9298,17 @@ static int renew_activation(struct session *session, const struct saved_seat *sa
     struct saved_seat fresh;
     struct traits here = *traits;
     char key[KEY_SIZE + 1], url[URL_SIZE], path[ID_SIZE + 30];
-    double until = clock_s() + timeout_s;
-    int code = LICRAFT_INVALID;
+    struct text body = {0};
     begin_saved(&fresh, saved->id);
     add_spare_traits(&here, json_member(saved->ticket, "machine"));
     json_string(json_member(saved->ticket, "feature"), seat.feature, sizeof seat.feature);
     json_string(json_member(saved->ticket, "key"), key, sizeof key);
     json_string(json_member(saved->ticket, "pool"), url, sizeof url);
     snprintf(path, sizeof path, "/v1/offline/%s/renewal", saved->id);
-    /* A service of 1.0 rejects the machine's identity. */
-    for (int is_repeat = 0; is_repeat < 2 && code == LICRAFT_INVALID; is_repeat++) {
-        struct text body = {0};
-        add_json(&body, "{'key':?,", key), add_machine(&body, &here);
-        if (is_repeat) add(&body, "}");
-        else add_machine_identity(&body, seat.client, traits);
-        code = post_to_service(session, url, path, body.data, until - clock_s(), &fresh.signed_text,
-                               why);
-        free(body.data);
-    }
+    add_json(&body, "{'key':?,", key), add_machine(&body, &here);
+    add_machine_identity(&body, seat.client, traits);
+    int code = post_to_service(session, url, path, body.data, timeout_s, &fresh.signed_text, why);
+    free(body.data);
     if (!code && read_activation_ticket(&fresh, &seat, traits, why))
         code = why->code = LICRAFT_NOT_PROVED;
     /* A ticket that cannot be saved is used from memory. */
@@ -12067,9 +11921,8 @@ static int replace_token(struct route *route, const char *rejected, const char *
     struct pool_connection found = {0};
     const char *next = NULL;
     if (route->uses_file_token && reread_connection(route, &found)) next = found.token;
-    /* A server before 1.0 cannot recognize a fingerprint, and gets the token as it always has. */
     if (route->withheld_token && json_equals(json_member(problem, "code"), "not_authorized") &&
-        !json_equals(json_member(problem, "cause"), "token_unknown"))
+        json_equals(json_member(problem, "detail"), "send the access token itself"))
         next = route->withheld_token;
     lock();
     const char *token = current_token(route);
@@ -12202,9 +12055,11 @@ static int fill_default_settings(struct client *client) {
         good &= !found[i].failed;
     }
     if (!good) return 0;
-    /* `build_checkout_body` adds the members that 0.1 servers reject, and the closing brace. */
     add_json(&about, "{'id':^,'user':^,'host':^,'app':^,'pid':#", effective_client_id(client),
              given[USER], given[HOST], given[APP] ? given[APP] : "", (double)this_process());
+    for (int i = PROJECT; i <= DISPLAY; i++)
+        if (given[i] && *given[i]) add_json(&about, ",?:^", setting_names[i], given[i]);
+    add(&about, "}");
     if (!add_variable(&booking, "LICRAFT_BOOKING"))
         client->booking_is_inferred = add_salloc_booking(&booking);
     if (!add_variable(&directory, "LICRAFT_OFFLINE")) add_state_path(&directory, "offline");
@@ -13008,8 +12863,6 @@ static int post_to_pool(struct offline_call *call, const char *path, struct text
     call->unknown = *call->denial = 0;
     int code = body->data ? ask_pool(call, path, body->data, member)
                           : set_error(&call->why, LICRAFT_FAILED, "no memory for a request");
-    if (code && !call->unknown && drop_rejected_field(body, call->why.text))
-        code = ask_pool(call, path, body->data, member);
     free(body->data);
     return code;
 }
@@ -13077,7 +12930,7 @@ static int choose_issuing_route(struct offline_call *call, const struct saved_se
     return set_error(&call->why, LICRAFT_DENIED, "no connection file is for the pool of this seat");
 }
 
-/* Request the seats that an `.asked` file describes. `about` is the client's unclosed JSON object.
+/* Request the seats that an `.asked` file describes. `about` is the client's JSON object.
    The signed ticket goes to `call->reply`. Returns a result code. */
 static int request_offline_seats(struct offline_call *call, const struct saved_seat *asked,
                                  const char *about, const char *required, double seconds) {
@@ -13091,11 +12944,8 @@ static int request_offline_seats(struct offline_call *call, const struct saved_s
     if (seconds > 0) add_json(&body, ",'seconds':#", seconds);
     if (*version) add_json(&body, ",'version':?", version);
     if (required) add_json(&body, ",'options':"), add(&body, required);
-    add_json(&body, ",'client':"), add(&body, about), add(&body, "}" ACCEPTS_RENEWALS);
-    int code = post_to_pool(call, "/v1/offline", &body, "ticket");
-    if (code && required && !call->unknown && is_options_rejection(&call->why))
-        return request_offline_seats(call, asked, about, NULL, seconds);
-    return code;
+    add_json(&body, ",'client':"), add(&body, about), add(&body, ACCEPTS_RENEWALS);
+    return post_to_pool(call, "/v1/offline", &body, "ticket");
 }
 
 /* Tell the pool that this machine no longer uses the seats of a ticket. Returns a result code. */
@@ -13164,7 +13014,7 @@ static int cancel_request(struct offline_call *call, const struct saved_seat *as
     if (code || !choose_issuing_pool(call, asked)) return code;
     json_string(json_member(asked->ticket, "user"), user, sizeof user);
     json_string(json_member(asked->ticket, "host"), host, sizeof host);
-    add_json(&about, "{'user':^,'host':^", user, host);
+    add_json(&about, "{'user':^,'host':^}", user, host);
     code = about.data ? request_offline_seats(call, asked, about.data, NULL, 0) : LICRAFT_FAILED;
     free(about.data);
     if (!code) return return_unsaved(call, asked->id);
@@ -13367,14 +13217,8 @@ static int request_and_save(struct offline_call *call, struct offline_order *ord
                             const struct saved_seat *asked) {
     struct client *client = call->client;
     struct saved_seat fresh;
-    struct text about = {0};
     begin_saved(&fresh, asked->id);
-    add(&about, client->about);
-    add_newer_client_fields(&about, client);
-    int code = about.data
-                   ? request_offline_seats(call, asked, about.data, order->required, order->seconds)
-                   : set_error(&call->why, LICRAFT_FAILED, "no memory for a request");
-    free(about.data);
+    int code = request_offline_seats(call, asked, client->about, order->required, order->seconds);
     if (code) {
         if (!call->unknown) forget_saved(client, asked->id);
     } else if ((code = save_granted(call, order, &fresh, asked))) {
@@ -13432,7 +13276,9 @@ static int take_from_best_pool(struct offline_call *call, struct offline_order *
     licraft_error why = call->why;
     choose_side(call, AT_SITE); /* its floor may have unused seats */
     code = take_new(call, order);
-    return is_denial(code) ? (call->why = why).code : code;
+    int is_denied = code == LICRAFT_NO_SEATS || code == LICRAFT_UNKNOWN_FEATURE ||
+                    code == LICRAFT_NOT_LICENSED || code == LICRAFT_DENIED;
+    return is_denied ? (call->why = why).code : code;
 }
 
 /* Renew this machine's offline seats of a feature, or check out new ones. Returns a result code. */

@@ -12,7 +12,6 @@ using static LicraftClient.Native;
 
 [assembly: TargetFramework(".NETStandard,Version=v2.0")]
 
-// A namespace called Licraft would conflict with the class in Licraft.cs.
 namespace LicraftClient;
 
 /// <summary>
@@ -59,8 +58,8 @@ public static class Licenses
                 while (licraft_next(client, -1, news) == Event.Queued)
                     if (news.Place > 0) onQueued?.Invoke(news.Place);
             cancel.ThrowIfCancellationRequested();
-            if (news.Code != 0) throw LicraftException.Of(news);
-            return new Licraft.Seat(client, seat);
+            if (news.Code != 0) throw new LicraftException(news);
+            return new Seat(client, seat);
         }
         catch
         {
@@ -104,7 +103,7 @@ public static class Licenses
         string feature, string key, int count = 1, TimeSpan duration = default, string? version = null,
         IDictionary<string, string>? settings = null, IDictionary<string, string>? options = null)
     {
-        if (duration < TimeSpan.Zero) throw LicraftException.Of(ErrorCode.Invalid, "duration: it must not be negative");
+        if (duration < TimeSpan.Zero) throw new LicraftException(ErrorCode.Invalid, "duration: it must not be negative");
         long seconds = (long)Math.Ceiling(duration.TotalSeconds);
         var taken = CallWithClient(key, settings, (client, report) =>
             licraft_offline_take(client, Utf8(feature), count, Utf8(version), Lines(options), seconds, report));
@@ -159,7 +158,7 @@ public static class Licenses
         {
             Configure(client, key, settings);
             var report = new Report();
-            return call(client, report) == 0 ? report : throw LicraftException.Of(report);
+            return call(client, report) == 0 ? report : throw new LicraftException(report);
         }
         finally
         {
@@ -182,7 +181,7 @@ public static class Licenses
         if (options == null || options.Count == 0) return null;
         foreach (var each in options)
             if (each.Value == null || each.Key.Contains("=") || (each.Key + each.Value).Any(c => c is '\n' or '\0'))
-                throw LicraftException.Of(ErrorCode.Invalid,
+                throw new LicraftException(ErrorCode.Invalid,
                     $"options: \"{each.Key}\" needs a name without \"=\" and a one-line value");
         return Utf8(string.Join("\n", options.Select(each => $"{each.Key}={each.Value}")));
     }

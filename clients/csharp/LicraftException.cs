@@ -6,14 +6,11 @@ using System;
 namespace LicraftClient;
 
 /// <summary>The reason that a request failed or a seat was lost.</summary>
-public abstract class LicraftException : Exception
+public sealed class LicraftException : Exception
 {
-    private protected LicraftException(ErrorCode code, string message) : base(message) { Code = code; }
+    internal LicraftException(ErrorCode code, string message) : base(message) { Code = code; }
 
-    // Every instance is a Licraft.Error, so that a catch clause for either type catches it.
-    internal static Licraft.Error Of(ErrorCode code, string message) => new(code, message);
-
-    internal static Licraft.Error Of(Native.Report why) => Of(why.Code, Native.FromUtf8(why.Text));
+    internal LicraftException(Native.Report why) : this(why.Code, Native.FromUtf8(why.Text)) { }
 
     /// <summary>The machine-readable error code. Message has the text for users.</summary>
     public ErrorCode Code { get; }

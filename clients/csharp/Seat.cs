@@ -2,7 +2,6 @@
 // SPDX-FileCopyrightText: The licraft maintainers
 
 using System;
-using System.Collections.Generic;
 using System.Threading;
 using System.Threading.Tasks;
 using static LicraftClient.Native;
@@ -27,17 +26,16 @@ public sealed class FeatureCount
 /// <summary>
 /// Checked-out seats, held until Dispose or DisposeAsync. Events are raised on other threads.
 /// </summary>
-public abstract class Seat : IDisposable
+public sealed class Seat : IDisposable
 {
     readonly IntPtr client, seat;
     readonly object gate = new object();
-    // A list, because handlers of different delegate types cannot be combined.
-    readonly List<Action<Licraft.Error>> lost = new();
-    Licraft.Error? why;
+    Action<LicraftException>? lost;
+    LicraftException? why;
     Action<string>? caExpiring;
     string? caWarning;
 
-    private protected Seat(IntPtr client, IntPtr seat)
+    internal Seat(IntPtr client, IntPtr seat)
     {
         this.client = client;
         this.seat = seat;
@@ -71,8 +69,13 @@ public abstract class Seat : IDisposable
     /// </summary>
     public event Action<LicraftException>? Lost
     {
-        add => AddLostHandler(value);
-        remove => RemoveLostHandler(value);
+        add
+        {
+            LicraftException? known;
+            lock (gate) { lost += value; known = why; }
+            if (known != null) value?.Invoke(known);
+        }
+        remove { lock (gate) lost -= value; }
     }
 
     /// <summary>
@@ -106,7 +109,7 @@ public abstract class Seat : IDisposable
     public void Ensure()
     {
         var now = Look(-1);
-        if (now.Held == 0) throw LicraftException.Of(now);
+        if (now.Held == 0) throw new LicraftException(now);
     }
 
     /// <summary>Like Ensure, but does not block while the seat is being reacquired.</summary>
@@ -114,7 +117,7 @@ public abstract class Seat : IDisposable
     {
         for (var now = Look(0); now.Held == 0; now = Look(0))
         {
-            if (now.Code != 0) throw LicraftException.Of(now);
+            if (now.Code != 0) throw new LicraftException(now);
             await Task.Delay(100, cancel).ConfigureAwait(false);
         }
     }
@@ -150,19 +153,6 @@ public abstract class Seat : IDisposable
         return Licenses.OnOwnThread(() => { licraft_close(client); return true; });
     }
 
-    private protected void AddLostHandler(Action<Licraft.Error>? handler)
-    {
-        if (handler == null) return;
-        Licraft.Error? known;
-        lock (gate) { lost.Add(handler); known = why; }
-        if (known != null) handler(known);
-    }
-
-    private protected void RemoveLostHandler(Action<Licraft.Error>? handler)
-    {
-        if (handler != null) lock (gate) lost.Remove(handler);
-    }
-
     Report Look(long waitMs)
     {
         var now = new Report();
@@ -195,8 +185,8 @@ public abstract class Seat : IDisposable
             if (news.Event == Event.CaExpiring) lock (gate) { caWarning = text; DeliverCaWarning(); }
             if (news.Event == Event.Closed) return;
         }
-        Action<Licraft.Error>[] handlers;
-        lock (gate) { why = LicraftException.Of(news); handlers = lost.ToArray(); }
-        foreach (var handler in handlers) handler(why);
+        Action<LicraftException>? handlers;
+        lock (gate) { why = new LicraftException(news); handlers = lost; }
+        handlers?.Invoke(why);
     }
 }

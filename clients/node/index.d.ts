@@ -129,11 +129,6 @@ export interface Seat extends EventEmitter {
    */
   ensureAsync(options?: { signal?: AbortSignal }): Promise<void>;
   /**
-   * Throws a LicraftError with the reason if the seat is not valid.
-   * @deprecated Use `ensureAsync`. This blocks the event loop while an expired seat is being reacquired.
-   */
-  ensure(): void;
-  /**
    * Returns a property of the seat: "id", "version", "expires", "options", "option.NAME", "until",
    * "ca_warning" or "renewal_problem".
    */

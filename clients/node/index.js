@@ -117,13 +117,6 @@ class Seat extends EventEmitter {
     }
   }
 
-  // Existing callers do not await this. Without the wait, they would either work without a seat or
-  // fail whenever the machine wakes up.
-  ensure() {
-    const state = report(c.held, this.#seat, -1);
-    if (!state.held) throw new LicraftError(state);
-  }
-
   text(name, feature) {
     for (let into = Buffer.alloc(256); ; into = Buffer.alloc(2 * into.length)) {
       const length = c.text(this.#seat, text(feature), text(name), into, into.length);

@@ -115,7 +115,7 @@ def apps(pool):
 @pytest.mark.parametrize("app", ["", "chosen"])
 def test_csharp_projects_share_seats_and_exceptions(csharp, pool, environ, app):
     with running("dotnet App.dll library", csharp, environ | {"LICRAFT_APP": app}) as read:
-        assert read() == read() == "caught Invalid"
+        assert read() == "caught Invalid"
         assert read() == "Nullable"
         assert apps(pool) == [app or "App"]
         assert pool.ask(pool.names[0], "DELETE", f"/v1/authorizations/{read()}").status == 204

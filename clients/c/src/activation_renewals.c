@@ -64,24 +64,17 @@ static int renew_activation(struct session *session, const struct saved_seat *sa
     struct saved_seat fresh;
     struct traits here = *traits;
     char key[KEY_SIZE + 1], url[URL_SIZE], path[ID_SIZE + 30];
-    double until = clock_s() + timeout_s;
-    int code = LICRAFT_INVALID;
+    struct text body = {0};
     begin_saved(&fresh, saved->id);
     add_spare_traits(&here, json_member(saved->ticket, "machine"));
     json_string(json_member(saved->ticket, "feature"), seat.feature, sizeof seat.feature);
     json_string(json_member(saved->ticket, "key"), key, sizeof key);
     json_string(json_member(saved->ticket, "pool"), url, sizeof url);
     snprintf(path, sizeof path, "/v1/offline/%s/renewal", saved->id);
-    /* A service of 1.0 rejects the machine's identity. */
-    for (int is_repeat = 0; is_repeat < 2 && code == LICRAFT_INVALID; is_repeat++) {
-        struct text body = {0};
-        add_json(&body, "{'key':?,", key), add_machine(&body, &here);
-        if (is_repeat) add(&body, "}");
-        else add_machine_identity(&body, seat.client, traits);
-        code = post_to_service(session, url, path, body.data, until - clock_s(), &fresh.signed_text,
-                               why);
-        free(body.data);
-    }
+    add_json(&body, "{'key':?,", key), add_machine(&body, &here);
+    add_machine_identity(&body, seat.client, traits);
+    int code = post_to_service(session, url, path, body.data, timeout_s, &fresh.signed_text, why);
+    free(body.data);
     if (!code && read_activation_ticket(&fresh, &seat, traits, why))
         code = why->code = LICRAFT_NOT_PROVED;
     /* A ticket that cannot be saved is used from memory. */

@@ -191,7 +191,6 @@ enum lock_access { MUST_BE_WRITABLE, MAY_BE_READ_ONLY };
 
 #include "crash_recovery.c"
 
-#include "alternatives.c"
 
 #include "pool_choice.c"
 

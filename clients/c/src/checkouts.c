@@ -17,18 +17,15 @@ struct acquire_request {
     int features;
     int alternatives; /* how many further entries of `wants` may be granted instead of the first */
     const char *version, *required, *booking;
-    const char *instead_of;  /* the token of the expired seat being replaced, or NULL */
-    const char *repeated_id; /* the ID of an earlier request to send instead of `id`, or NULL */
+    const char *instead_of; /* the token of the expired seat being replaced, or NULL */
     double wait_s, began;
     /* If nonzero, when the expired seat was last renewed. See `awaits_network`. */
     double renewed_at;
     double ttl; /* of the granted seats, or 0; a stalled server may keep its own grant that long */
     char id[NONCE_SIZE], nonce[PROOF_NONCE_SIZE];
-    int legacy;        /* a 0.1 server rejected the newer request fields, so omit them */
-    int omits_options; /* a server rejected the `options` field, so only the client checks them */
-    int over;          /* the caller has stopped waiting */
-    int retry;         /* an earlier attempt with this ID may have been executed */
-    int omits_retry;   /* the current URL rejected the `retry` field */
+    int over;        /* the caller has stopped waiting */
+    int retry;       /* an earlier attempt with this ID may have been executed */
+    int omits_retry; /* the current URL refused the request as a retry */
     /* For each URL, when the first attempt was sent that may have granted seats in a response that
        was lost, or 0. */
     double unanswered_at[MAX_SERVERS];
@@ -42,8 +39,7 @@ struct acquire_request {
     licraft_error why;
     char reasons[REASONS_SIZE]; /* the errors from all servers that failed */
     int unproved, silent, reachable;
-    int may_become_free; /* the latest response was a denial that waiting could overcome */
-    int was_queued;      /* it has waited at the current URL until a timeout or a failure */
+    int was_queued; /* it has waited at the current URL until a timeout or a failure */
     /* A site's denial. While it has a code, the request goes only to the parent pool. */
     licraft_error referral;
     int was_referred, may_wait_at_site;
@@ -57,8 +53,7 @@ static const char *checkout_path(const struct acquire_request *acquire) {
 /* Write the request ID for one server into REQUEST_ID_SIZE bytes. */
 static void format_request_id(const struct acquire_request *acquire, const struct server *server,
                               char *into) {
-    if (acquire->repeated_id) strcpy(into, acquire->repeated_id);
-    else snprintf(into, REQUEST_ID_SIZE, "%s.%d", acquire->id, acquire->suffixes[server->number]);
+    snprintf(into, REQUEST_ID_SIZE, "%s.%d", acquire->id, acquire->suffixes[server->number]);
 }
 
 /* Return when the ID of `server` was first sent, to any URL, with an unknown outcome, or 0. */
@@ -69,13 +64,6 @@ static double find_unanswered(const struct acquire_request *acquire, const struc
             acquire->suffixes[i] == acquire->suffixes[server->number])
             first_at = min_of(first_at, acquire->unanswered_at[i]);
     return first_at < FOREVER_S ? first_at : 0;
-}
-
-/* Append the members of the `client` object that 0.1 servers reject. */
-static void add_newer_client_fields(struct text *body, const struct client *client) {
-    for (int i = PROJECT; i <= DISPLAY; i++)
-        if (client->given[i] && *client->given[i])
-            add_json(body, ",?:^", setting_names[i], client->given[i]);
 }
 
 /* Append a JSON array of the requested features or alternatives, except for the first. */
@@ -105,17 +93,13 @@ static char *build_checkout_body(struct client *client, struct acquire_request *
     if (acquire->alternatives) add_json(&body, ",'alternatives':"), add_others(&body, acquire);
     add_json(&body, ",'id':?,'wait':%", id, wait_s);
     if (acquire->version) add_json(&body, ",'version':?", acquire->version);
-    if (acquire->required && !acquire->omits_options)
-        add_json(&body, ",'options':"), add(&body, acquire->required);
+    if (acquire->required) add_json(&body, ",'options':"), add(&body, acquire->required);
     if (client->proves) add_json(&body, ",'nonce':?", acquire->nonce);
-    if (waited > 1 && !acquire->legacy && !acquire->over) add_json(&body, ",'waited':%", waited);
-    if (acquire->booking && !acquire->legacy) add_json(&body, ",'booking':?", acquire->booking);
-    if (acquire->instead_of && !acquire->legacy)
-        add_json(&body, ",'instead_of':?", acquire->instead_of);
+    if (waited > 1 && !acquire->over) add_json(&body, ",'waited':%", waited);
+    if (acquire->booking) add_json(&body, ",'booking':?", acquire->booking);
+    if (acquire->instead_of) add_json(&body, ",'instead_of':?", acquire->instead_of);
     add_json(&body, ",'client':");
     add(&body, client->about);
-    if (!acquire->legacy) add_newer_client_fields(&body, client);
-    add(&body, "}");
     add(&body, acquire->retry && !acquire->omits_retry ? RETRY_ENDING : "}");
     return body.data;
 }
@@ -143,7 +127,7 @@ static void check_in_orphans(struct client *client, struct acquire_request *acqu
 /* Ask the server that has granted these seats to end what its peers granted for the same request.
    That works even after this process has exited, and also for the ID that is kept. A checkin of
    that duplicate would mark the ID as ended on all servers, and the application would lose its
-   seats in the next failover. Servers before 1.2 reject the request. */
+   seats in the next failover. */
 static void end_duplicates(struct client *client, const struct acquire_request *acquire,
                            struct server *server, const char *granted) {
     struct text body = {0};
@@ -154,7 +138,7 @@ static void end_duplicates(struct client *client, const struct acquire_request *
         if (json_string(json_member(granted, "token"), token, sizeof token))
             add_json(&body, count++ ? ",?" : "?", token);
     add_json(&body, "],'abandoned':[");
-    for (int i = 0; !acquire->repeated_id && i <= acquire->last_suffix && i < MAX_ABANDONED; i++) {
+    for (int i = 0; i <= acquire->last_suffix && i < MAX_ABANDONED; i++) {
         snprintf(id, sizeof id, "%s.%d", acquire->id, acquire->last_suffix - i);
         add_json(&body, i ? ",?" : "?", id);
     }
@@ -168,22 +152,18 @@ static void end_duplicates(struct client *client, const struct acquire_request *
    `why`. */
 static int verify_grant(const struct acquire_request *acquire, struct seat *seat, const char *proof,
                         licraft_error *why) {
-    struct text parts[PROOF_VERSIONS] = {{0}};
+    struct proved_seats proved = {0};
     struct shown_codes shown = {json_member(proof, "code"), json_member(proof, "units_code"),
                                 json_member(proof, "renewals")};
-    const char *asked = seat->request_id;
     if (!json_string(json_member(proof, "pool_key"), seat->pool_key, sizeof seat->pool_key))
         return set_error(why, LICRAFT_NOT_PROVED, NO_PROOF_CAUSES);
-    add_to_proof(parts, asked, "granted", seat->id, seat, seat->ttl, shown, seat->paid.units);
-    int version =
-        verify_pool_signature(proof, seat->pool_key, acquire->nonce, seat->feature, parts);
-    free_proof_parts(parts);
-    /* A 0.1 proof does not cover the request ID, but there the checkout ID starts with it, unless
-       the seat is shared. */
-    seat->is_signed = version > 1 || (version && !strncmp(seat->id, asked, strlen(asked)));
+    add_to_proof(&proved, seat->request_id, "granted", seat->id, seat, seat->ttl, shown,
+                 seat->paid.units);
+    seat->is_signed =
+        verify_pool_signature(proof, seat->pool_key, acquire->nonce, seat->feature, &proved);
+    free(proved.rows.data);
     if (verify_shown_codes(seat, shown, acquire->version, acquire->required, why)) return why->code;
-    const char *share = json_member(seat->options, "share");
-    if (!seat->is_signed && !(version && share && !json_equals(share, "")))
+    if (!seat->is_signed)
         return set_error(why, LICRAFT_NOT_PROVED, "the licensed pool did not sign this response");
     limit_ttl(seat);
     return LICRAFT_OK;
@@ -194,7 +174,6 @@ static int verify_grant(const struct acquire_request *acquire, struct seat *seat
 static int read_seat(struct acquire_request *acquire, const struct feature_count *want,
                      const char *granted, struct seat *seat) {
     const char *body = granted, *url = seat->home->url;
-    char missing[OPTION_SIZE];
     licraft_error why;
     /* A multi-feature response is sorted by feature name, so search for this feature. */
     for (; body; body = json_next(body))
@@ -222,9 +201,6 @@ static int read_seat(struct acquire_request *acquire, const struct feature_count
         return set_error(&acquire->why, LICRAFT_NOT_PROVED,
                          "%s: did not prove that the vendor has licensed its pool: %s", url,
                          why.text);
-    if (!seat->client->proves && !has_options(seat->options, acquire->required, missing))
-        return set_error(&acquire->why, LICRAFT_NOT_LICENSED,
-                         "%s: the license does not have the option %s", seat->feature, missing);
     return LICRAFT_OK;
 }
 
@@ -318,33 +294,13 @@ static enum outcome accept_grant(struct session *session, struct acquire_request
         remember_route(client, acquire->wants->feature, server->route);
     }
     unlock();
-    return code == LICRAFT_FAILED || code == LICRAFT_NOT_LICENSED ? FINAL : code ? TRY_NEXT : DONE;
+    return code == LICRAFT_FAILED ? FINAL : code ? TRY_NEXT : DONE;
 }
 
-/* Return whether this is the fixed error text with which a 0.1 server rejects a newer field. */
-static int is_legacy_rejection(const licraft_error *why) {
-    return why->code == LICRAFT_INVALID &&
-           (strstr(why->text, "`waited`") || strstr(why->text, "`booking`") ||
-            strstr(why->text, "`instead_of`") || strstr(why->text, "`project`") ||
-            strstr(why->text, "`display`"));
-}
-
-/* Return whether a server before state version 4 has rejected the `options` field. */
-static int is_options_rejection(const licraft_error *why) {
-    return why->code == LICRAFT_INVALID && strstr(why->text, "`options`");
-}
-
-/* Return whether a server before state version 4 has rejected the `alternatives` field. */
-static int is_alternatives_rejection(const licraft_error *why) {
-    return why->code == LICRAFT_INVALID && strstr(why->text, "`alternatives`");
-}
-
-/* If an older server has rejected a field, omit it from now on. Returns whether to retry. */
-static int omit_rejected_fields(struct acquire_request *acquire) {
-    if (!acquire->legacy && is_legacy_rejection(&acquire->why)) return acquire->legacy = 1;
-    if (!acquire->omits_retry && is_retry_rejection(&acquire->why)) return acquire->omits_retry = 1;
-    if (acquire->omits_options || !is_options_rejection(&acquire->why)) return 0;
-    return acquire->omits_options = 1;
+/* If a retry was refused, omit the mark from now on. Returns whether to send the request again. */
+static int omit_refused_retry(struct acquire_request *acquire) {
+    if (acquire->omits_retry || !is_retry_rejection(&acquire->why)) return 0;
+    return acquire->omits_retry = 1;
 }
 
 /* Return whether a request stays with a silent server until the pool marks it as down. After
@@ -385,14 +341,12 @@ static enum outcome send_checkout(struct session *session, struct acquire_reques
     acquire->reachable = response->status || response->silent;
     acquire->silent |= response->silent;
     const char *denial = json_member(response->body, "code");
-    acquire->may_become_free =
-        json_equals(denial, "no_seats") || json_equals(denial, "limit_reached");
+    int may_become_free = json_equals(denial, "no_seats") || json_equals(denial, "limit_reached");
     double queue_length = json_number(json_member(response->body, "waiting"), 0);
-    if (acquire->may_become_free)
+    if (may_become_free)
         acquire->watch_s = clamp(WATCH_S, queue_length / WATCHES_PER_S, MAX_WATCH_S);
     if (response->refers)
-        acquire->may_wait_at_site =
-            acquire->may_become_free || json_member(response->body, "opens");
+        acquire->may_wait_at_site = may_become_free || json_member(response->body, "opens");
     if (outcome == DONE) {
         /* 200 means that an earlier attempt got these seats, so their TTL may have begun then. */
         if (response->status == 200 && first_at > 0) response->sent_at = first_at;
@@ -414,7 +368,7 @@ static enum outcome send_checkout(struct session *session, struct acquire_reques
             response->took_s < RESPONSE_S && !(has_time && session->client->by_hand))
             acquire->next_suffix = ++acquire->last_suffix;
     } else if (outcome == FINAL && *unanswered_at <= 0 && is_retry_rejection(&acquire->why)) {
-        /* An older server cannot find another server's grant either. */
+        /* Without the mark, this server cannot find another server's grant. */
         acquire->next_suffix = ++acquire->last_suffix;
     } else if (outcome == TRY_NEXT && response->status && !may_be_balancer(server)) {
         *unanswered_at = 0;
@@ -446,7 +400,7 @@ static enum outcome request_seats(struct session *session, struct acquire_reques
         acquire->was_queued |= response.was_lost;
         /* The server may have granted the seats. The request ID makes the retry idempotent. */
         if (response.broken && (response.was_lost || !was_broken++)) continue;
-        if (outcome == FINAL && omit_rejected_fields(acquire)) continue;
+        if (outcome == FINAL && omit_refused_retry(acquire)) continue;
         if (outcome == FINAL && response.refers) {
             int is_first = !acquire->was_referred++;
             acquire->unanswered_at[server->number] = 0;
@@ -461,9 +415,7 @@ static enum outcome request_seats(struct session *session, struct acquire_reques
             acquire->was_queued = 1, was_broken = 0;
             continue;
         }
-        /* An older server behind a load balancer cannot know what a newer one has granted. */
-        if (outcome == FINAL && !is_alternatives_rejection(&acquire->why))
-            acquire->unanswered_at[server->number] = 0;
+        if (outcome == FINAL) acquire->unanswered_at[server->number] = 0;
         plan_repeat(walk, server, &response);
         /* A TCP load balancer passes on the refusal of a dead server. */
         if (!response.status && !response.silent && is_only_url(server) && may_be_balancer(server))

@@ -47,7 +47,7 @@ static int check_in(struct session *session, struct server *home, const char *bo
 #define SEVERAL_PATH "/v1/checkouts"
 #define RETRY_ENDING ",\"retry\":true}" /* the last member, so that it is easy to remove */
 
-/* Return whether a server before state version 4 has rejected the `retry` field. */
+/* Return whether a `retry` was refused, because the checkout with its ID has already ended. */
 static int is_retry_rejection(const licraft_error *why) {
     return why->code == LICRAFT_INVALID && strstr(why->text, "`retry`");
 }

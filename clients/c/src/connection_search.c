@@ -248,9 +248,8 @@ static int replace_token(struct route *route, const char *rejected, const char *
     struct pool_connection found = {0};
     const char *next = NULL;
     if (route->uses_file_token && reread_connection(route, &found)) next = found.token;
-    /* A server before 1.0 cannot recognize a fingerprint, and gets the token as it always has. */
     if (route->withheld_token && json_equals(json_member(problem, "code"), "not_authorized") &&
-        !json_equals(json_member(problem, "cause"), "token_unknown"))
+        json_equals(json_member(problem, "detail"), "send the access token itself"))
         next = route->withheld_token;
     lock();
     const char *token = current_token(route);

@@ -211,11 +211,10 @@ static void adopt_delivered_codes(struct seat *seat, struct shown_codes shown) {
     else seat->options = options;
 }
 
-/* Verify that the pool signed the renewals in a heartbeat response. Returns the version of the
-   proof format, which is 1 if nothing was renewed, or 0 if the proof is invalid. */
+/* Return whether the pool signed the renewals in a heartbeat response, if there are any. */
 static int verify_heartbeat_proof(struct seat **batch, int count, const char *response,
                                   const char *nonce) {
-    struct text parts[PROOF_VERSIONS] = {{0}};
+    struct proved_seats proved = {0};
     const char *proof = json_member(response, "proof"),
                *result = json_first(json_member(response, "results"));
     const char *pool_key = NULL, *feature = "";
@@ -228,7 +227,7 @@ static int verify_heartbeat_proof(struct seat **batch, int count, const char *re
             json_string(json_member(result, "id"), id, sizeof id);
             json_string(json_member(result, "status"), status, sizeof status);
             feature = batch[i]->feature;
-            add_to_proof(parts, batch[i]->id, status, id, batch[i],
+            add_to_proof(&proved, batch[i]->id, status, id, batch[i],
                          json_number(json_member(result, "ttl"), 0),
                          find_delivered_codes(response, result), 0);
             good &= !pool_key || !strcmp(pool_key, batch[i]->pool_key);
@@ -238,8 +237,8 @@ static int verify_heartbeat_proof(struct seat **batch, int count, const char *re
         }
         result = json_next(result);
     }
-    if (pool_key && good) good = verify_pool_signature(proof, pool_key, nonce, feature, parts);
-    free_proof_parts(parts);
+    if (pool_key && good) good = verify_pool_signature(proof, pool_key, nonce, feature, &proved);
+    free(proved.rows.data);
     return good;
 }
 
@@ -316,13 +315,12 @@ static enum verdict send_heartbeat(struct session *session, struct server_walk *
             good &= at_home || !is_from_other_pool(result);
         lock();
         good = good && results == asked;
-        int version =
-            good && client->proves ? verify_heartbeat_proof(batch, count, response.body, nonce) : 0;
-        good = good && (version || !client->proves);
+        if (good && client->proves)
+            good = verify_heartbeat_proof(batch, count, response.body, nonce);
         const char *result = good ? json_first(json_member(response.body, "results")) : NULL;
         for (int i = 0; i < count && result; i++) {
             if (!batch[i]->asked) continue;
-            if (version >= 3 && is_renewed(result))
+            if (client->proves && is_renewed(result))
                 adopt_delivered_codes(batch[i], find_delivered_codes(response.body, result));
             apply_heartbeat_result(client, batch[i], server, result, response.sent_at);
             result = json_next(result);

@@ -1,6 +1,6 @@
 /* ---- Proved seats whose license code has expired ----
-   Current servers deliver a renewal code with heartbeats. Older ones send codes only with
-   checkouts, so the client replaces its checkout to get a new proof. */
+   Heartbeats normally deliver a renewal code. If none has, the client replaces its checkout, which
+   may then be under any code. */
 
 #define NEW_PROOF_INTERVAL_S 3600.0
 
@@ -52,7 +52,7 @@ static void take_over_checkout(struct seat *seat, struct seat *fresh, int proved
 }
 
 /* Send one checkout request that replaces a seat's checkout. Returns whether to send it again
-   without the fields that the server rejected. */
+   without the `retry` mark. */
 static int send_replacement(struct session *session, struct seat *seat,
                             struct acquire_request *acquire, double timeout_s) {
     struct client *client = session->client;
@@ -79,7 +79,7 @@ static int send_replacement(struct session *session, struct seat *seat,
     unlock();
     free(fresh.options);
     free(response.text);
-    return outcome == FINAL && omit_rejected_fields(acquire);
+    return outcome == FINAL && omit_refused_retry(acquire);
 }
 
 /* Ask a seat's server for a new proof. The seat is `busy`, so no heartbeat changes it meanwhile. */
@@ -103,8 +103,7 @@ static void request_new_proof(struct session *session, struct seat *seat) {
     if (ready &&
         (*acquire.id || (make_nonce(acquire.id) && make_proof_nonce(client, acquire.nonce))))
         while (send_replacement(session, seat, &acquire, clamp(1, seat->heartbeat, RESPONSE_S)))
-            /* A 0.1 server has no `instead_of`, but proves a checkout again if it is repeated. */
-            if (acquire.legacy) acquire.repeated_id = seat->request_id;
+            continue;
     free(version);
     free(required);
 }

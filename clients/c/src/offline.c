@@ -187,16 +187,6 @@ static void add_machine(struct text *body, const struct traits *traits) {
 /* The end of every request for a ticket. */
 #define ACCEPTS_RENEWALS ",\"accepts_renewals\":true}"
 
-/* If an older server has rejected ACCEPTS_RENEWALS with the message `error`, remove that field from
-   `body`, and return 1. */
-static int drop_rejected_field(struct text *body, const char *error) {
-    char *field = body->data ? strstr(body->data, ACCEPTS_RENEWALS) : NULL;
-    if (!field || !error || !strstr(error, "`accepts_renewals`")) return 0;
-    strcpy(field, "}");
-    body->size = strlen(body->data);
-    return 1;
-}
-
 /* Build the request that extends offline seats to `seconds` from now. */
 static void build_renewal(const struct saved_seat *saved, const struct traits *traits,
                           double seconds, char path[ID_SIZE + 30], struct text *body) {
@@ -227,10 +217,6 @@ static char *request_renewal(struct session *session, const struct saved_seat *s
         struct response response;
         call_server(session, server, path, body.data, min_of(PROBE_S, until - clock_s()), 0,
                     &response);
-        if (response.status == 400 && drop_rejected_field(&body, response.body)) {
-            free(response.text);
-            call_server(session, server, path, body.data, PROBE_S, 0, &response);
-        }
         enum outcome outcome = classify_response(client, server, &response, "ticket", NULL);
         const char *code = json_member(response.body, "code");
         if (outcome == DONE) ticket = copy_value(json_member(response.body, "ticket"));

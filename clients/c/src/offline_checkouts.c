@@ -93,14 +93,8 @@ static int request_and_save(struct offline_call *call, struct offline_order *ord
                             const struct saved_seat *asked) {
     struct client *client = call->client;
     struct saved_seat fresh;
-    struct text about = {0};
     begin_saved(&fresh, asked->id);
-    add(&about, client->about);
-    add_newer_client_fields(&about, client);
-    int code = about.data
-                   ? request_offline_seats(call, asked, about.data, order->required, order->seconds)
-                   : set_error(&call->why, LICRAFT_FAILED, "no memory for a request");
-    free(about.data);
+    int code = request_offline_seats(call, asked, client->about, order->required, order->seconds);
     if (code) {
         if (!call->unknown) forget_saved(client, asked->id);
     } else if ((code = save_granted(call, order, &fresh, asked))) {
@@ -158,7 +152,9 @@ static int take_from_best_pool(struct offline_call *call, struct offline_order *
     licraft_error why = call->why;
     choose_side(call, AT_SITE); /* its floor may have unused seats */
     code = take_new(call, order);
-    return is_denial(code) ? (call->why = why).code : code;
+    int is_denied = code == LICRAFT_NO_SEATS || code == LICRAFT_UNKNOWN_FEATURE ||
+                    code == LICRAFT_NOT_LICENSED || code == LICRAFT_DENIED;
+    return is_denied ? (call->why = why).code : code;
 }
 
 /* Renew this machine's offline seats of a feature, or check out new ones. Returns a result code. */

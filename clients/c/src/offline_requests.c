@@ -111,8 +111,6 @@ static int post_to_pool(struct offline_call *call, const char *path, struct text
     call->unknown = *call->denial = 0;
     int code = body->data ? ask_pool(call, path, body->data, member)
                           : set_error(&call->why, LICRAFT_FAILED, "no memory for a request");
-    if (code && !call->unknown && drop_rejected_field(body, call->why.text))
-        code = ask_pool(call, path, body->data, member);
     free(body->data);
     return code;
 }
@@ -180,7 +178,7 @@ static int choose_issuing_route(struct offline_call *call, const struct saved_se
     return set_error(&call->why, LICRAFT_DENIED, "no connection file is for the pool of this seat");
 }
 
-/* Request the seats that an `.asked` file describes. `about` is the client's unclosed JSON object.
+/* Request the seats that an `.asked` file describes. `about` is the client's JSON object.
    The signed ticket goes to `call->reply`. Returns a result code. */
 static int request_offline_seats(struct offline_call *call, const struct saved_seat *asked,
                                  const char *about, const char *required, double seconds) {
@@ -194,11 +192,8 @@ static int request_offline_seats(struct offline_call *call, const struct saved_s
     if (seconds > 0) add_json(&body, ",'seconds':#", seconds);
     if (*version) add_json(&body, ",'version':?", version);
     if (required) add_json(&body, ",'options':"), add(&body, required);
-    add_json(&body, ",'client':"), add(&body, about), add(&body, "}" ACCEPTS_RENEWALS);
-    int code = post_to_pool(call, "/v1/offline", &body, "ticket");
-    if (code && required && !call->unknown && is_options_rejection(&call->why))
-        return request_offline_seats(call, asked, about, NULL, seconds);
-    return code;
+    add_json(&body, ",'client':"), add(&body, about), add(&body, ACCEPTS_RENEWALS);
+    return post_to_pool(call, "/v1/offline", &body, "ticket");
 }
 
 /* Tell the pool that this machine no longer uses the seats of a ticket. Returns a result code. */

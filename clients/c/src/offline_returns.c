@@ -53,7 +53,7 @@ static int cancel_request(struct offline_call *call, const struct saved_seat *as
     if (code || !choose_issuing_pool(call, asked)) return code;
     json_string(json_member(asked->ticket, "user"), user, sizeof user);
     json_string(json_member(asked->ticket, "host"), host, sizeof host);
-    add_json(&about, "{'user':^,'host':^", user, host);
+    add_json(&about, "{'user':^,'host':^}", user, host);
     code = about.data ? request_offline_seats(call, asked, about.data, NULL, 0) : LICRAFT_FAILED;
     free(about.data);
     if (!code) return return_unsaved(call, asked->id);

@@ -47,7 +47,7 @@ static struct route *next_route(const struct client *client, const struct route 
     return next == first ? next->next : next;
 }
 
-/* Like `check_out_any`, but do not keep every use of a trial waiting for a pool that times out. */
+/* Like `check_out`, but do not keep every use of a trial waiting for a pool that times out. */
 static int check_out_unless_silent(struct client *client, struct acquire_request *acquire) {
     struct route *route = acquire->route;
     double began = clock_s();
@@ -57,7 +57,7 @@ static int check_out_unless_silent(struct client *client, struct acquire_request
     if (skips)
         return set_error(&acquire->why, LICRAFT_UNAVAILABLE,
                          "no license server answered a moment ago");
-    int code = check_out_any(client, acquire);
+    int code = check_out(client, acquire);
     int is_silent = code == LICRAFT_UNAVAILABLE && clock_s() - began >= SLOW_FAILURE_S;
     lock();
     route->skip_until = acquire->can_use_trial && is_silent ? clock_s() + SKIP_S : 0;
@@ -69,7 +69,7 @@ static int check_out_unless_silent(struct client *client, struct acquire_request
    Returns a result code and sets `acquire->why`. */
 static int check_out_anywhere(struct client *client, struct acquire_request *acquire) {
     wait_for_confirmations(client);
-    if (acquire->route || client->unreachable.code) return check_out_any(client, acquire);
+    if (acquire->route || client->unreachable.code) return check_out(client, acquire);
     struct route *first = recall_route(client, acquire->wants->feature);
     for (;;) {
         struct pool_failures failures = {0};

@@ -1,6 +1,5 @@
 /* ---- License proofs: see "Proofs" in docs/reference/http.rst ---- */
 
-#define PROOF_VERSIONS 4
 #define TOLERANCE_DAYS 1 /* for time zones and clock errors */
 #define DEFAULT_GRACE_DAYS 7
 #define DEFAULT_MAX_OFFLINE_S (30 * DAY_S)
@@ -127,25 +126,25 @@ static const char *copy_renewal_signatures(struct shown_codes shown, char *into)
     return into;
 }
 
-/* Append a seat to the data that the pool must sign, in each version of the proof format. */
-static void add_to_proof(struct text parts[PROOF_VERSIONS], const char *asked, const char *status,
+/* The seats in the message that the pool must sign. */
+struct proved_seats {
+    struct text rows;
+    int has_units; /* a seat has a units code, which makes it version 4 of the format */
+};
+
+static void add_to_proof(struct proved_seats *proved, const char *asked, const char *status,
                          const char *id, const struct seat *seat, double ttl,
                          struct shown_codes shown, int32_t units) {
     char signature[SIGNATURE_SIZE];
-    for (int version = 1; version <= PROOF_VERSIONS; version++) {
-        struct text *part = &parts[version - 1];
-        add(part, part->size ? ",[" : "[");
-        if (version >= 2) add_json(part, "?,?,", asked, status);
-        add_json(part, "?,?,#,#", id, seat->feature, (double)seat->count, ttl * 1000);
-        if (version >= 3) add_json(part, ",?", copy_code_signature(shown.code, signature));
-        if (version >= 4 && shown.units_code)
-            add_json(part, ",?,#", copy_code_signature(shown.units_code, signature), (double)units);
-        add(part, "]");
+    struct text *rows = &proved->rows;
+    add(rows, rows->size ? ",[" : "[");
+    add_json(rows, "?,?,?,?,#,#,?", asked, status, id, seat->feature, (double)seat->count,
+             ttl * 1000, copy_code_signature(shown.code, signature));
+    if (shown.units_code) {
+        add_json(rows, ",?,#", copy_code_signature(shown.units_code, signature), (double)units);
+        proved->has_units = 1;
     }
-}
-
-static void free_proof_parts(struct text parts[PROOF_VERSIONS]) {
-    for (int i = 0; i < PROOF_VERSIONS; i++) free(parts[i].data);
+    add(rows, "]");
 }
 
 /* If the proof delegates signing to a site's own server, verify that the delegation covers
@@ -166,14 +165,14 @@ static int verify_site_delegation(const char *proof, const char *feature, unsign
     return good && named;
 }
 
-/* Verify that the pool, or a site server that it delegated to, signed `parts` and `nonce`. Returns
-   the version of the proof format, or 0 if the proof is invalid. */
+/* Return whether the pool, or a site server that it delegated to, signed `proved` and `nonce`. */
 static int verify_pool_signature(const char *proof, const char *pool_key, const char *nonce,
-                                 const char *feature, const struct text parts[PROOF_VERSIONS]) {
+                                 const char *feature, const struct proved_seats *proved) {
     char server[4 * NAME_SIZE], found[2 * KEY_SIZE];
     unsigned char key[32], signature[64];
-    int good = 0;
-    if (!json_string(json_member(proof, "pool_key"), found, sizeof found) ||
+    struct text text = {0};
+    if (proved->rows.failed ||
+        !json_string(json_member(proof, "pool_key"), found, sizeof found) ||
         strcmp(found, pool_key) ||
         !json_string(json_member(proof, "server"), server, sizeof server) ||
         base64(pool_key, strlen(pool_key), key, sizeof key) != 32 ||
@@ -181,18 +180,12 @@ static int verify_pool_signature(const char *proof, const char *pool_key, const 
         base64(found, strlen(found), signature, sizeof signature) != 64 ||
         !verify_site_delegation(proof, feature, key))
         return 0;
-    /* Version 4 is for exactly those responses that have a units code, which makes it longer. */
-    int has_units = parts[3].size != parts[2].size;
-    for (int form = has_units ? 4 : 3; form >= (has_units ? 4 : 1) && !good; form--) {
-        struct text text = {0};
-        add_json(&text, "['licraft proof #',?,?,?,[", (double)form, nonce, server, pool_key);
-        add(&text, parts[form - 1].data ? parts[form - 1].data : "");
-        add(&text, "]]");
-        if (!parts[form - 1].failed && !text.failed &&
-            verify_signature(key, text.data, text.size, signature))
-            good = form;
-        free(text.data);
-    }
+    add_json(&text, "['licraft proof #',?,?,?,[", proved->has_units ? 4.0 : 3.0, nonce, server,
+             pool_key);
+    add(&text, proved->rows.data);
+    add(&text, "]]");
+    int good = !text.failed && verify_signature(key, text.data, text.size, signature);
+    free(text.data);
     return good;
 }
 

@@ -80,9 +80,11 @@ static int fill_default_settings(struct client *client) {
         good &= !found[i].failed;
     }
     if (!good) return 0;
-    /* `build_checkout_body` adds the members that 0.1 servers reject, and the closing brace. */
     add_json(&about, "{'id':^,'user':^,'host':^,'app':^,'pid':#", effective_client_id(client),
              given[USER], given[HOST], given[APP] ? given[APP] : "", (double)this_process());
+    for (int i = PROJECT; i <= DISPLAY; i++)
+        if (given[i] && *given[i]) add_json(&about, ",?:^", setting_names[i], given[i]);
+    add(&about, "}");
     if (!add_variable(&booking, "LICRAFT_BOOKING"))
         client->booking_is_inferred = add_salloc_booking(&booking);
     if (!add_variable(&directory, "LICRAFT_OFFLINE")) add_state_path(&directory, "offline");

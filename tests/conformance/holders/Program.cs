@@ -5,6 +5,7 @@ using System.Collections.Generic;
 using System.IO;
 using System.Linq;
 using System.Threading;
+using LicraftClient;
 
 static class Holder
 {
@@ -12,19 +13,18 @@ static class Holder
     {
         Console.SetOut(new StreamWriter(Console.OpenStandardOutput()) { AutoFlush = true });
         string[] features = arguments[0].Split('/');
-        string feature = features[0], key = arguments[1] == "any" ? Licraft.TrustAnyServer : arguments[1];
+        string feature = features[0], key = arguments[1] == "any" ? Licenses.TrustAnyServer : arguments[1];
         var settings = new Dictionary<string, string> { ["app"] = "Zeichnung \u00e4\u20ac" };
         settings["license"] = Environment.GetEnvironmentVariable("HOLDER_LICENSE");
-        Console.WriteLine($"machine {LicraftClient.Licenses.MachineId()}");
+        Console.WriteLine($"machine {Licenses.MachineId()}");
         var lost = new ManualResetEventSlim();
         try
         {
             var wait = TimeSpan.FromSeconds(int.Parse(arguments[2]));
             Action<int> onQueued = place => Console.WriteLine($"queued {place}");
-            // The API of earlier releases has no alternatives.
             using (var seat = features.Length == 1
-                ? Licraft.Checkout(feature, key, 2, wait, "1.5", settings, onQueued)
-                : (Licraft.Seat)LicraftClient.Licenses.CheckoutAsync(
+                ? Licenses.Checkout(feature, key, 2, wait, "1.5", settings, onQueued)
+                : Licenses.CheckoutAsync(
                     feature, key, 2, wait, "1.5", settings, onQueued, alternatives: features.Skip(1))
                     .GetAwaiter().GetResult())
             {
@@ -40,7 +40,7 @@ static class Holder
                 Console.WriteLine($"granted {seat.Text("id")} {seat.Text("options")}");
                 Console.WriteLine($"feature {seat.Feature}");
                 Console.WriteLine($"model {seat.LicenseModel}");
-                if (seat.Paid() is LicraftClient.FeatureCount paid) Console.WriteLine($"paid {paid.Count} {paid.Feature}");
+                if (seat.Paid() is FeatureCount paid) Console.WriteLine($"paid {paid.Count} {paid.Feature}");
                 seat.Idle(false);
                 for (; seat.Valid; Thread.Sleep(100))
                 {
@@ -51,7 +51,7 @@ static class Holder
                 return 3;
             }
         }
-        catch (Licraft.Error why)
+        catch (LicraftException why)
         {
             Console.WriteLine($"refused {why.Code} {why.Message}");
             return 2;

@@ -8,8 +8,6 @@ if (args[0] == "library")
 {
     using Seat seat = Solver.Take(key);
     try { Solver.Take(""); }
-    catch (Licraft.Error why) { Console.WriteLine($"caught {why.Code}"); }
-    try { Solver.Take(""); }
     catch (LicraftException why) { Console.WriteLine($"caught {why.Code}"); }
     var text = typeof(Seat).GetMethod("Text")!.ReturnParameter;
     Console.WriteLine(new System.Reflection.NullabilityInfoContext().Create(text).ReadState);
@@ -17,7 +15,7 @@ if (args[0] == "library")
     void Removed(LicraftException why) => Console.WriteLine("a removed handler was called");
     seat.Lost += Removed;
     seat.Lost += why => lost.Signal();
-    Solver.OnLost((Licraft.Seat)seat, () => lost.Signal());
+    Solver.OnLost(seat, () => lost.Signal());
     seat.Lost -= Removed;
     Console.WriteLine(seat.Text("id"));
     lost.Wait();

@@ -1,13 +1,11 @@
-// A library in C# 7.3 that uses the names without a namespace.
+// A library in C# 7.3.
 
-using static Licraft;
+using LicraftClient;
 
 public static class Solver
 {
-    public static Licraft.Seat Take(string key) => Licraft.Checkout("cad", key);
-
-    public static Seat TakeFromAnyServer() => Checkout("cad", TrustAnyServer);
+    public static Seat Take(string key) => Licenses.Checkout("cad", key);
 
     public static void OnLost(Seat seat, System.Action action) =>
-        seat.Lost += (Error why) => { if (why.Code == Code.Lost) action(); };
+        seat.Lost += why => { if (why.Code == ErrorCode.Lost) action(); };
 }

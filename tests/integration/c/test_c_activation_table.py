@@ -49,7 +49,7 @@ def day(number):
 
 
 class Handler(BaseHTTPRequestHandler):
-    """The real service, unless the customer's `service` is "down", "hung", "slow" or "1.0"."""
+    """The real service, unless the customer's `service` is "down", "hung" or "slow"."""
 
     def do_POST(self):
         customer = self.server.customer
@@ -62,16 +62,12 @@ class Handler(BaseHTTPRequestHandler):
             time.sleep(1.5)  # It fails slowly, but too soon to count as hung.
         if customer.service in ("down", "hung", "slow"):
             return
-        if customer.service == "1.0" and self.path.endswith("/renewal") and b'"host"' in body:
-            detail = "Object contains unknown field `host`"
-            status, reply = 400, json.dumps({"code": "invalid_request", "detail": detail}).encode()
-        else:
-            directory = ServiceDirectory(customer.vendor.directory)
-            with closing(Store(customer.vendor.directory)) as store:
-                service = ActivationService(directory, store, lambda: time.time() + customer.now_s)
-                response = respond(service, "POST", self.path, body)
-            status, reply = response.status, response.body
-        self.send_response(status)
+        directory = ServiceDirectory(customer.vendor.directory)
+        with closing(Store(customer.vendor.directory)) as store:
+            service = ActivationService(directory, store, lambda: time.time() + customer.now_s)
+            response = respond(service, "POST", self.path, body)
+        reply = response.body
+        self.send_response(response.status)
         self.send_header("content-length", str(len(reply)))
         self.end_headers()
         self.wfile.write(reply)
@@ -565,17 +561,6 @@ def test_the_cause_follows_the_error_of_a_pool(customer):
     assert report.code == c.UNAVAILABLE
     assert re.match("no license server could answer .*key expired on", report.text)
     assert len(customer.renewals) == 1
-
-
-def test_a_service_of_1_0_gets_a_renewal_without_the_new_members(customer):
-    customer.service = "1.0"
-    customer.buy(1)
-    customer.wait(40)
-    assert customer.run() == ""
-    assert [sorted(body) for body in customer.renewals] == [
-        ["host", "key", "machine", "machine_id"],
-        ["key", "machine"],
-    ]
 
 
 def test_another_vendors_activation_is_left_alone(customer, make_customer):

@@ -132,14 +132,13 @@ def test_checkout_with_a_lost_response_is_retried_with_the_same_id(pool, begin):
 def test_waiting_request_is_resent_and_keeps_its_queue_position(pool, begin):
     full = problem(409, "no_seats")
     full = Reply(full.status, full.body, after_s=SLICE_S)
-    older = {"status": 400, "code": "invalid_request", "detail": "unknown field `waited`"}
-    pool.members[0].plan(GRANT, full, full, Reply(400, older))
+    pool.members[0].plan(GRANT, full, full)
     program = begin()
     assert program.do("checkout 0 cad 1 9") == "checkout 0"
     asked = pool.members[0].calls(GRANT)
     assert len({request["id"] for request in asked}) == 1
-    first, second, third, told = (request.get("waited") for request in asked)
-    assert (first, told) == (None, None)
+    first, second, third = (request.get("waited") for request in asked)
+    assert first is None
     assert SLICE_S <= second <= third - SLICE_S
 
 

@@ -2,11 +2,7 @@
 
 import pytest
 from integration.helpers.c_event_driver import (
-    DENIED,
-    GRANTED,
     INVALID,
-    NO_SEATS,
-    NOT_LICENSED,
     NOT_PROVED,
     QUEUED,
     UNAVAILABLE,
@@ -19,7 +15,6 @@ from integration.helpers.client_responses import (
     GRANT,
     SigningServer,
     problem,
-    unknown_field,
 )
 from support.polling import wait_for
 
@@ -27,9 +22,6 @@ from licraft.licensing.codes import make_code
 from licraft.licensing.keys import public_text
 
 pytestmark = pytest.mark.gate
-
-UNKNOWN, BUSY = problem(404, "unknown_feature"), problem(409, "no_seats")
-TOO_OLD = unknown_field("alternatives")
 
 
 @pytest.fixture(name="kind", params=["memory", pytest.param("threads", marks=pytest.mark.soak)])
@@ -52,11 +44,6 @@ def program_fixture(server, claims):
 def granting(server, feature, units=None) -> Reply:
     paid = {} if units is None else {"paid": {"feature": "units", "count": units}}
     return Reply(201, lambda body: server.authorization(body | {"feature": feature}) | paid)
-
-
-def requested(server) -> list[tuple[str, bool]]:
-    """Return the feature of each checkout request, and whether it would wait."""
-    return [(body["feature"], body["wait"] > 0) for body in server.calls(GRANT)]
 
 
 def test_a_retry_repeats_the_alternatives_and_the_seat_names_the_granted_one(server, program):
@@ -145,36 +132,3 @@ def test_each_waiting_request_reports_its_best_position(server, program):
     events = [program.next(), program.next()]
     assert sorted((e.tag, e.event, e.place) for e in events) == [(0, QUEUED, 3), (1, QUEUED, 7)]
     server.always[GRANT] = None
-
-
-def test_an_older_server_is_asked_for_each_feature_in_turn(server, program):
-    server.plan(GRANT, TOO_OLD, UNKNOWN, BUSY)
-    assert program.take_any("pro", "lite,basic,trial", count=2, wait_ms=-1).held
-    assert program.text("feature") == "basic"
-    assert requested(server)[1:] == [("pro", False), ("lite", False), ("basic", False)]
-    later = server.calls(GRANT)[1:]
-    assert {(body["count"], "alternatives" in body) for body in later} == {(2, False)}
-    assert len({body["id"] for body in later}) == 3
-
-
-def test_the_most_useful_denial_of_an_older_server_is_reported(server, program):
-    expired, excluded = problem(403, "not_licensed"), problem(403, "excluded")
-    for denials, code, text in [
-        ((expired, problem(409, "limit_reached"), BUSY), DENIED, "says limit_reached"),
-        ((UNKNOWN, excluded, BUSY), NO_SEATS, "says no_seats"),
-        ((UNKNOWN, expired, excluded), NOT_LICENSED, "says not_licensed"),
-    ]:
-        server.plan(GRANT, TOO_OLD, *denials)
-        refused = program.take_any("pro", "lite,basic")
-        assert (refused.code, refused.text) == (code, text)
-
-
-def test_at_an_older_server_a_request_waits_for_a_feature_that_may_become_free(server, program):
-    """The server refuses to queue the request for lite, as if it were too large."""
-    denials = UNKNOWN, BUSY, BUSY
-    server.plan(GRANT, TOO_OLD, *denials, BUSY, *denials)
-    program.request_any("pro", "lite,basic", wait_ms=-1)
-    assert program.until(GRANTED)[-1] == GRANTED
-    assert [feature for feature, waits in requested(server)[1:] if waits] == ["lite", "basic"]
-    assert 5 < server.calls(GRANT)[-1]["wait"] <= 10
-    assert program.text("feature") == "basic"

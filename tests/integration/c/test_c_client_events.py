@@ -227,13 +227,11 @@ def test_expired_seat_is_reacquired_during_the_grace_period(pool, claims):
     (server,) = pool.members
     program = claims(pool.urls, grace="30")
     assert program.take().held
-    older = {"status": 400, "code": "invalid_request", "detail": "unknown field `instead_of`"}
-    server.plan(GRANT, Reply(400, older))
     server.always |= {GRANT: problem(409, "no_seats"), BEAT: problem(503, "no_quorum")}
     assert program.until(ENDED) == [GRANTED, WARNING, ENDED]
     assert program.held().text.endswith(", and the seat could not be reacquired: says no_seats")
-    refused, again = server.calls(GRANT)[-2:]
-    assert ("instead_of" in refused, "instead_of" in again) == (True, False)
+    again = server.calls(GRANT)[-1]
+    assert "instead_of" in again
     assert again["wait"] > 20
 
 

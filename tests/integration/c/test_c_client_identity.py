@@ -3,7 +3,7 @@
 import pytest
 from integration.helpers.c_programs import begin_fixture as begin_fixture
 from integration.helpers.c_programs import commands_fixture as commands_fixture
-from integration.helpers.client_responses import GRANT, problem
+from integration.helpers.client_responses import GRANT
 from integration.helpers.client_responses import pool_fixture as pool_fixture
 
 from licraft.util.process_identity import detect_identity
@@ -28,10 +28,3 @@ def test_both_clients_send_the_same_names(pool, begin, monkeypatch, variables):
     sent, expected = pool.members[0].calls(GRANT)[0]["client"], detect_identity()
     assert sent.get("display") == expected.get("display")
     assert sent["id"] == expected.get("id", sent["id"])
-
-
-def test_the_display_is_left_out_for_a_server_that_refuses_it(pool, begin, monkeypatch):
-    monkeypatch.setenv("DISPLAY", ":10")
-    pool.members[0].plan(GRANT, problem(400, "invalid_request", detail="unknown field `display`"))
-    assert begin().do("checkout 0 cad 1 0") == "checkout 0"
-    assert [each["client"].get("display") for each in pool.members[0].calls(GRANT)] == [":10", None]

@@ -9,13 +9,12 @@ from integration.helpers.c_event_driver import (
     GRANTED,
     INVALID,
     LOST,
-    NOT_LICENSED,
     NOT_PROVED,
     WARNING,
 )
 from integration.helpers.c_event_driver import claims_fixture as claims_fixture
 from integration.helpers.client_fakes import Reply
-from integration.helpers.client_responses import CHECKOUTS, SigningServer, unknown_field
+from integration.helpers.client_responses import CHECKOUTS, SigningServer
 from support.polling import wait_for
 from support.runner.dates import today
 
@@ -50,9 +49,7 @@ def program_fixture(signer, claims):
     return claims(signer.pool.urls, vendor_key=public_text(signer.vendor.public))
 
 
-@pytest.mark.parametrize("version", [1, 2, 3])
-def test_the_code_must_cover_the_requested_version_and_options(signer, program, version):
-    signer.version = version
+def test_the_code_must_cover_the_requested_version_and_options(signer, program):
     signer.code = signer.make_code(version="2025", options={"edition": "basic", "note": 'a="b"'})
     for asked, fault in [
         ({"version": "2030"}, "is for version 2025, not 2030"),
@@ -77,16 +74,6 @@ def test_a_proxy_cannot_swap_the_code(signer, program):
     assert "the licensed pool did not sign this response" in program.take().text
     signer.wait_for_heartbeats()
     assert program.text("option.edition", seat=1) == "basic"
-
-
-def test_options_are_checked_by_the_client_if_the_server_rejects_them(signer, claims):
-    server, program = signer.server, claims(signer.pool.urls)
-    pro = Reply(201, lambda body: server.authorization(body) | {"options": {"edition": "pro"}})
-    server.plan(CHECKOUTS, *[unknown_field("options"), pro] * 2)
-    assert program.take(options="edition=basic").code == NOT_LICENSED
-    wait_for(lambda: server.calls("/v1/checkins"))
-    assert program.take(options="edition=pro").held
-    assert ["options" in body for body in server.calls(CHECKOUTS)] == [True, False] * 2
 
 
 def test_malformed_options_are_rejected(program):
@@ -173,13 +160,13 @@ def test_a_seat_ends_after_the_grace_period_although_the_pool_renews_it(
     wait_for(lambda: any(last in str(body) for body in signer.server.calls("/v1/checkins")))
 
 
-def hold_until_renewed(signer, program, version, *steps):
-    """Hold a seat while its code expires, with a renewal installed on a server of that version."""
-    signer.version, signer.code = version, signer.make_code(expires=today())
+def hold_until_renewed(signer, program, *steps):
+    """Hold a seat while its code expires, with a renewal that heartbeats do not deliver."""
+    signer.delivers_code, signer.code = False, signer.make_code(expires=today())
     assert program.take().held
     signer.code = signer.make_code(expires=NEXT_YEAR)
     signer.wait_for_heartbeats()
-    assert program.text("expires") == str(today()), "only version 3 signs the delivered code"
+    assert program.text("expires") == str(today())
     signer.server.plan(CHECKOUTS, *steps)
     program.do("days", 2)
 
@@ -191,30 +178,23 @@ def assert_renewed_unnoticed(signer, program):
     assert [program.next(0).event for _ in range(2)] in ([GRANTED, 0], [GRANTED, WARNING])
 
 
-def test_a_released_server_is_asked_for_a_new_proof(signer, program):
-    hold_until_renewed(signer, program, 2)
+def test_the_checkout_is_exchanged_if_heartbeats_deliver_no_code(signer, program):
+    hold_until_renewed(signer, program)
     assert_renewed_unnoticed(signer, program)
     first, second = signer.server.calls(CHECKOUTS)
     assert second["instead_of"].startswith(first["id"])
     assert program.text("id") == second["id"]
 
 
-def test_the_first_release_is_sent_the_original_request_again(signer, program):
-    hold_until_renewed(signer, program, 1, unknown_field("instead_of"))
-    assert_renewed_unnoticed(signer, program)
-    first, _, repeated = signer.server.calls(CHECKOUTS)
-    assert (repeated["id"], signer.server.calls("/v1/checkins")) == (first["id"], [])
-
-
 def test_a_lost_response_to_the_request_for_a_proof_does_not_cost_the_seat(signer, program):
-    hold_until_renewed(signer, program, 2, Reply(502, lambda body: signer.grant(body) and b""))
+    hold_until_renewed(signer, program, Reply(502, lambda body: signer.grant(body) and b""))
     assert_renewed_unnoticed(signer, program)
     _, lost, repeated = signer.server.calls(CHECKOUTS)
     assert (lost["id"], lost["nonce"]) == (repeated["id"], repeated["nonce"])
 
 
 def test_a_denied_request_for_a_proof_is_repeated_before_giving_up(signer, program):
-    hold_until_renewed(signer, program, 2, NO_SEATS)
+    hold_until_renewed(signer, program, NO_SEATS)
     wait_for(lambda: len(signer.server.calls(CHECKOUTS)) == 2)
     signer.wait_for_heartbeats()
     assert (program.held().held, program.text("expires")) == (1, str(today()))
@@ -225,9 +205,9 @@ def test_a_denied_request_for_a_proof_is_repeated_before_giving_up(signer, progr
 def test_an_unsigned_replacement_is_kept_but_gets_no_new_code(signer, program):
     """Otherwise a proxy could move many clients to one checkout, and keep them there."""
     unsigned = Reply(201, lambda body: signer.grant(body) | {"proof": None})
-    hold_until_renewed(signer, program, 2, unsigned)
+    hold_until_renewed(signer, program, unsigned)
     wait_for(lambda: signer.replaced != {None})
-    signer.version = 3
+    signer.delivers_code = True
     signer.wait_for_heartbeats(3)
     assert (program.held().held, program.text("expires")) == (1, str(today()))
 

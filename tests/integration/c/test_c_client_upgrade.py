@@ -1,4 +1,4 @@
-"""The C client against real servers of each release and of today, and released C clients."""
+"""The C client against real servers of 1.2 and of today, and the C client of 1.2."""
 
 import subprocess
 from contextlib import closing
@@ -62,7 +62,7 @@ def hold_through_a_renewal(servers, claims, days_later):
     return program
 
 
-def test_a_released_server_proves_a_renewal_on_request(python, pool, claims, tmp_path):
+def test_a_released_server_delivers_a_renewal(python, pool, claims, tmp_path):
     pool.vendor = load_private_key(tmp_path / "vendor/vendor.key")
     pool.start(run=lambda config: [*python, "-m", "licraft", "run", "--config", str(config)])
     pool.wait_ready(within_s=PATIENCE_S)
@@ -72,11 +72,8 @@ def test_a_released_server_proves_a_renewal_on_request(python, pool, claims, tmp
     program.do("checkin", 0)
     assert (program.held(seat=1).held, program.text("feature", seat=1)) == (1, "cad")
     program.do("checkin", 1)
-    if pool.get("alpha", "/v1/offline").status == 200:  # The first release has no offline seats.
-        wait_for(lambda: program.take_offline(options="edition=pro").code == 0)
-        assert program.return_offline().code == 0
-    else:
-        assert program.take_offline().code
+    wait_for(lambda: program.take_offline(options="edition=pro").code == 0)
+    assert program.return_offline().code == 0
 
 
 def test_a_current_server_delivers_a_renewal_with_a_heartbeat(enduring, claims):
@@ -103,7 +100,7 @@ def test_a_priced_alternative_keeps_its_price_in_a_failover(make_pool, claims):
     assert program.paid() == ("units", 25)
 
 
-@pytest.mark.parametrize("release", ["1d774c8", "94bd2dce", "5a956fb1"])
+@pytest.mark.parametrize("release", ["acbfdd5c"])
 def test_a_released_c_client_verifies_a_price_code(release, make_pool, tmp_path):
     build = f"""git -C '{ROOT}' archive {release} clients/c | tar -x
         cc -DLICRAFT_OPENSSL clients/c/tests/commands.c clients/c/licraft.c -o commands \

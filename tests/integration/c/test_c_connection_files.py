@@ -229,6 +229,18 @@ def test_a_token_without_a_pool_is_sent_only_to_a_pool_that_has_it(make_pool, in
 
 
 @linux_only
+def test_a_token_is_not_sent_to_a_server_that_cannot_check_its_fingerprint(fake, install, claims):
+    pool = fake()
+    pool.members[0].always[CHECKOUT] = deny("not_authorized", 401)
+    install("a", pool.urls)
+    assert not take(claims([], token="of-another-pool")).held
+    heads = [each["_head"] for each in pool.members[0].calls(CHECKOUT)]
+    assert {("fingerprint:" in head, "of-another-pool" in head) for head in heads} == {
+        (True, False)
+    }
+
+
+@linux_only
 def test_a_build_without_cryptography_can_use_a_personal_token(make_pool, install, tmp_path):
     pool = make_pool({"cad": 1}, servers=1)
     install("a", pool.urls.values(), pool.client)

@@ -19,6 +19,7 @@ from integration.helpers.client_responses import (
     BEAT,
     CHECKIN,
     GRANT,
+    RETRY_REFUSED,
     heartbeat_reply,
     moved,
     problem,
@@ -35,7 +36,6 @@ pytestmark = pytest.mark.gate
 HEALTH, QUEUE = "/healthz", "/v1/queue"
 DRAINING = problem(503, "draining")
 BAD_GATEWAY = Reply(502, b"<html>Bad Gateway</html>")
-UNKNOWN_RETRY = problem(400, "invalid_request", detail="Object contains unknown field `retry`")
 
 
 @pytest.fixture(name="kind")
@@ -97,14 +97,14 @@ def test_repeats_are_bounded_and_direct_urls_get_none(pool, begin):
     assert [retry_marks(server) for server in pool.members] == [[False]] * 3
 
 
-def test_retry_mark_is_dropped_for_an_older_server(gate, begin):
-    gate.plan(GRANT, Lose(), UNKNOWN_RETRY)
+def test_refused_retry_is_repeated_without_the_mark(gate, begin):
+    gate.plan(GRANT, Lose(), RETRY_REFUSED)
     assert begin([gate.url]).do("checkout 0 cad") == "checkout 0"
     assert (retry_marks(gate), len(gate.granted)) == ([False, True, False], 1)
 
 
 def test_orphaned_grant_is_found_and_checked_in(gate, begin):
-    gate.plan(GRANT, Lose(), *[DRAINING] * (1 + MAX_REPEATS), UNKNOWN_RETRY)
+    gate.plan(GRANT, Lose(), *[DRAINING] * (1 + MAX_REPEATS), RETRY_REFUSED)
     program = begin([gate.url])
     assert program.do("checkout 0 cad").startswith(f"checkout {UNAVAILABLE}")
     wait_for(lambda: gate.calls(CHECKIN) and not gate.granted)

@@ -4,7 +4,6 @@ import json
 import os
 import quopri
 import socket
-import subprocess
 import time
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
@@ -23,7 +22,7 @@ from integration.helpers.c_event_driver import (
     WARNING,
 )
 from integration.helpers.c_event_driver import claims_fixture as claims_fixture
-from integration.helpers.c_programs import CAPTURE_TEXT, ROOT, CProgram
+from integration.helpers.c_programs import CProgram
 from integration.helpers.c_programs import commands_fixture as commands_fixture
 from integration.helpers.client_fakes import Hang
 from integration.helpers.client_responses import CHECKIN, GRANT, SigningServer, encode, problem
@@ -372,21 +371,3 @@ def test_a_local_code_is_not_a_proof(customer):
     signer.code = customer.sign(pool_key=signer.pool_key)
     refused = customer.start(signer.pool.urls, LICRAFT_LICENSE="").take()
     assert (refused.code, "is a node-locked or trial code" in refused.text) == (NOT_PROVED, True)
-
-
-@pytest.mark.parametrize("release", [pytest.param("1d774c8", marks=pytest.mark.soak), "94bd2dce"])
-def test_a_released_client_accepts_no_local_code_as_a_proof(customer, tmp_path, release):
-    archive = ["git", "-C", ROOT, "archive", "--output", tmp_path / "c.tar", release, "clients/c"]
-    if subprocess.run(archive, **CAPTURE_TEXT).returncode:
-        pytest.skip("needs the history of the repository")  # A source package has none.
-    build = "tar -xf c.tar && cc -DLICRAFT_OPENSSL clients/c/tests/commands.c clients/c/licraft.c"
-    subprocess.run(["sh", "-c", f"{build} -lcurl -lcrypto -lpthread"], cwd=tmp_path, check=True)
-    (tmp_path / "vendor.pub").write_text(customer.public)
-    signer, results = customer.signer, []
-    program = CProgram(tmp_path / "a.out", signer.pool.urls, key=tmp_path / "vendor.pub")
-    customer.programs.append(program)
-    signer.version = 1
-    for code in (customer.locked(), customer.trial(), signer.make_code()):
-        signer.code = code
-        results.append(int(program.do("checkout 0 cad").split()[1]))
-    assert results == [NOT_PROVED, NOT_PROVED, 0]

@@ -7,7 +7,7 @@ import time
 import pytest
 from integration.helpers.c_programs import LOAD_CURL_AT_RUNTIME, MEMORY, CProgram, build_once
 from integration.helpers.client_fakes import Hang, Lose, Reply, drop_all
-from integration.helpers.client_responses import BEAT, CHECKIN, GRANT, unknown_field
+from integration.helpers.client_responses import BEAT, CHECKIN, GRANT, RETRY_REFUSED
 from integration.helpers.client_responses import authority as authority
 from integration.helpers.client_responses import pool_fixture as pool_fixture
 from integration.helpers.client_responses import tls_pool as tls_pool
@@ -181,12 +181,9 @@ def test_duplicate_of_the_kept_seat_is_not_checked_in(pool, begin):
     assert (len(alpha.calls(GRANT)), alpha.calls(CHECKIN)) == (2, [])
 
 
-@pytest.mark.parametrize("is_older", [False, True])
-def test_server_of_the_kept_seat_is_asked_once_to_end_the_duplicate(pool, begin, is_older):
+def test_server_of_the_kept_seat_is_asked_once_to_end_the_duplicate(pool, begin):
     alpha, beta, _ = pool.members
     alpha.plan(GRANT, Lose(), Lose())
-    if is_older:
-        beta.report_reply = unknown_field("keep")
     pool.ttl = 9.0
     program = begin()
     assert program.do("checkout 0 cad") == program.do("checkout 1 sim") == "checkout 0"
@@ -243,10 +240,10 @@ def test_duplicate_is_checked_in_after_a_stall_of_over_a_minute(pool, begin):
     wait_for(lambda: alpha.calls(CHECKIN) and not alpha.granted)
 
 
-def test_older_server_gets_a_new_id_so_that_the_lost_grant_can_be_checked_in(pool, begin):
+def test_refused_retry_gets_a_new_id_so_that_the_lost_grant_can_be_checked_in(pool, begin):
     alpha, beta, _ = pool.members
     alpha.plan(GRANT, Lose(), Lose())
-    beta.plan(GRANT, unknown_field("retry"))
+    beta.plan(GRANT, RETRY_REFUSED)
     assert begin().do("checkout 0 cad") == "checkout 0"
     wait_for(lambda: alpha.calls(CHECKIN) and not alpha.granted)
     assert alpha.calls(GRANT)[0]["id"] not in beta.granted

@@ -3,9 +3,11 @@
 import pickle
 import subprocess
 import sys
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 
 import pytest
+from integration.helpers.client_fakes import FakePool
+from integration.helpers.client_responses import GRANT, problem
 from msgspec.structs import replace
 from support.network.loopback import free_ports
 from support.real.processes import ServerPool
@@ -119,6 +121,16 @@ def test_a_token_without_a_pool_is_sent_only_to_a_pool_that_has_it(pools, connec
         works(Client(token=sim.token, **PATIENT))
     with Client(token=pools["cad"].admin, **PATIENT) as client:
         assert client.administrators() is not None
+
+
+def test_a_token_is_not_sent_to_a_server_that_cannot_check_its_fingerprint():
+    with closing(FakePool(1)) as pool:
+        pool.members[0].always[GRANT] = problem(401, "not_authorized")
+        install(PoolConnection("old", tuple(pool.urls)))
+        with Client(token="of-another-pool", **PATIENT) as client, pytest.raises(NotAuthorized):
+            client.checkout("cad")
+        (request,) = pool.members[0].calls(GRANT)
+    assert "Bearer fingerprint:" in request["_head"]
 
 
 def test_a_named_server_gets_the_token_and_the_ca_of_its_file(connections, monkeypatch):

@@ -192,19 +192,16 @@ RETRY_REFUSED = problem(
 )
 
 
-def unknown_field(name):
-    return Reply(400, {"code": "invalid_request", "detail": f"contains unknown field `{name}`"})
-
-
 class SigningServer:
-    """A scripted server that proves every seat with `code`, in the given version of the format."""
+    """A scripted server that proves every seat with `code`. Heartbeats may deliver it."""
 
     def __init__(self):
         self.pool, self.vendor, self._key = FakePool(1), generate(), Ed25519PrivateKey.generate()
         self.pool.ttl = 6.0
         self.server = self.pool.members[0]
         self.pool_key = encode(self._key.public_key().public_bytes_raw())
-        self.version, self.code, self.swapped_code, self.replaced = 3, "", "", set()
+        self.code, self.swapped_code, self.replaced = "", "", set()
+        self.delivers_code = True
         self.units_code, self.paid = "", {"feature": "units", "count": 5}
         self.renewals = {}
         self.server.always[CHECKOUTS] = Reply(201, self.grant)
@@ -221,11 +218,11 @@ class SigningServer:
     def sign(self, text):
         return encode(self._key.sign(text))
 
-    def _prove(self, body, ids, asked, units=0):
+    def _prove(self, body, ids, asked, code, units=0):
         seats = [(id, "cad", 1, self.pool.ttl) for id in ids]
-        newer = [asked, [self.code] * len(ids)][: self.version - 1]
+        codes = [code] * len(ids)
         paid = [(self.units_code, units)]
-        text = proof_text(body["nonce"], "alpha", self.pool_key, seats, *newer, payments=paid)
+        text = proof_text(body["nonce"], "alpha", self.pool_key, seats, asked, codes, paid)
         proof = {"pool_key": self.pool_key, "server": "alpha", "signature": self.sign(text)}
         renewals = {old.rpartition(".")[2]: new for old, new in self.renewals.items()}
         return proof | ({"renewals": renewals} if renewals else {})
@@ -235,7 +232,7 @@ class SigningServer:
         granted = self.server.authorization(body) | {"heartbeat": 0.3}
         if not self.code:
             return granted
-        proof = self._prove(body, [body["id"]], [(body["id"], "granted")], units=5)
+        proof = self._prove(body, [body["id"]], [(body["id"], "granted")], self.code, units=5)
         if self.units_code:
             granted["paid"], proof["units_code"] = self.paid, self.units_code
         return granted | {"proof": proof | {"code": self.swapped_code or self.code}}
@@ -245,10 +242,12 @@ class SigningServer:
         id = token.split("|")[0]
         if token in self.replaced:
             return {"results": [{"id": id, "status": "lost", "code": "not_found"}]}
-        result = {"id": id, "status": "renewed", "ttl": self.pool.ttl, "license_code": 1}
+        result = {"id": id, "status": "renewed", "ttl": self.pool.ttl}
+        if self.delivers_code:
+            result["license_code"] = 1
         if self.units_code:
             result["units_license_code"] = 0
-        proof = self._prove(body, [id], [(id, "renewed")])
+        proof = self._prove(body, [id], [(id, "renewed")], self.code if self.delivers_code else "")
         return {
             "results": [result],
             "proof": proof | {"codes": [self.units_code, self.swapped_code or self.code]},
