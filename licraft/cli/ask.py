@@ -1,7 +1,5 @@
 """`licraft ask`: send a release request to a user who holds a seat."""
 
-from functools import partial
-
 import click
 
 from licraft.cli.common.parameters.feature_parameter import feature_parameter
@@ -10,7 +8,6 @@ from licraft.cli.common.terminal.errors import CommandError
 from licraft.cli.common.terminal.output import sanitize_for_terminal
 from licraft.cli.common.views.holders import fetch_helpful_holders
 from licraft.cli.common.views.site_listings import (
-    fetch_with_sites,
     format_site_suffix,
     warn_of_unreached_sites,
 )
@@ -64,8 +61,7 @@ def ask(
                 if not user or matches_user(user, each.client.user)
             ]
         else:
-            fetch = partial(client.authorizations, feature, user, limit=1000)
-            found = fetch_with_sites(client, "holders", fetch)
+            found = client.authorizations(feature, user, limit=1000, sites=True)
             warn_of_unreached_sites(found.unreached)
         holders = [
             each

@@ -80,9 +80,7 @@ def holders(
     filters = combine_filters(*map(list_names, (hosts, users, features + more_features)))
     site, slash, _ = (server or "").partition("/")
     with pool_options.create_client() as client:
-        lists = [
-            checkout_filter.fetch(client, "holders", site or server) for checkout_filter in filters
-        ]
+        lists = [checkout_filter.fetch(client, site or server) for checkout_filter in filters]
     listing = _merge(lists) if len(lists) > 1 or filters[0].host else lists[0]
     if slash:  # SITE/SERVER, as the table prints it
         listing.authorizations = [each for each in listing.authorizations if each.server == server]

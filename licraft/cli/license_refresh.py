@@ -15,12 +15,11 @@ from licraft.cli.common.terminal.output import (
     sanitize_for_terminal,
 )
 from licraft.cli.common.views.license_codes import print_installed_codes
-from licraft.errors import ClientError, Denied, LicenseError
+from licraft.errors import ClientError, LicenseError
 
 if TYPE_CHECKING:
     from licraft.client import Client
     from licraft.schema.license_updates import (
-        HeldUpdate,
         LicenseUpdateList,
         UpdateResult,
         VendorUpdates,
@@ -77,12 +76,7 @@ def refresh(pool_options: PoolOptions, accept: bool, yes: bool) -> int:
 
 
 def _list_vendors(client: Client) -> LicenseUpdateList:
-    try:
-        updates = client.license_updates()
-    except Denied as error:
-        if error.code != "not_found":
-            raise
-        raise LicenseError("this server is too old for license updates: upgrade it") from None
+    updates = client.license_updates()
     if not updates.vendors:
         raise LicenseError(
             "none of the pool's vendor keys has a line `Updates: https://...`: ask your vendor for "
@@ -105,9 +99,6 @@ def _refresh_vendor(
             return _refresh_from_here(client, vendor)
         except LicenseError as error:
             reasons[on_server] = str(error)
-        except Denied as error:
-            if not on_server or error.code != "not_found":  # Servers before 1.0 cannot.
-                raise
     reason = reasons.get(True, reasons[False])
     if (own := reasons[False].partition("; ")[0]) not in reason:
         reason += f". On this machine, {own}"
@@ -146,12 +137,7 @@ def _accept_held(
     if not yes:
         require_confirmation("these updates would change the license as shown")
     codes = [id for held in waiting for id in held.codes]
-    try:
-        accepted = _accept_on_any_server(pool_options, client, vendor, codes)
-    except Denied as error:
-        if error.code != "not_found":
-            raise
-        accepted = _accept_on_older_server(client, vendor, waiting)
+    accepted = _accept_on_any_server(pool_options, client, vendor, codes)
     accepted.added[:0] = result.added
     return accepted
 
@@ -169,17 +155,6 @@ def _accept_on_any_server(
             with suppress(ClientError, LicenseError), other.create_client() as connection:
                 return connection.accept_license_update(vendor, codes)
         raise
-
-
-def _accept_on_older_server(client: Client, vendor: str, held: list[HeldUpdate]) -> UpdateResult:
-    """A server before 1.0 needs the file, which must still have only the reviewed codes."""
-    (url,) = (each.url for each in client.license_updates().vendors if each.vendor == vendor)
-    text = _download(url)
-    if text is None or not set(held).issuperset(
-        each for each in client.apply_license_update(vendor, text).held if not each.rejected
-    ):
-        raise LicenseError("the vendor has changed the file meanwhile: repeat the command")
-    return client.apply_license_update(vendor, text, accept=True)
 
 
 def _print_result(source: str, result: UpdateResult) -> None:

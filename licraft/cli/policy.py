@@ -28,7 +28,7 @@ from licraft.cli.common.terminal.output import (
     print_table,
     sanitize_for_terminal,
 )
-from licraft.errors import ClientError, NotAuthorized, PoolUnavailable
+from licraft.errors import ClientError
 from licraft.schema.fields import MAX_LICENSE_BYTES, MAX_POLICY_CHARS
 from licraft.util.delivered_text import unwrap_json
 from licraft.util.file_kinds import FileKind
@@ -225,7 +225,7 @@ def groups(pool_options: PoolOptions, members: bool) -> int:
     licraft policy groups --members | grep ann
     """
     with pool_options.create_client() as client:
-        listing = _fetch_ldap_groups(client)
+        listing = client.ldap_groups()
         if not members:
             return _print_ldap_groups(pool_options, listing)
         names = client.ldap_members()
@@ -263,20 +263,8 @@ def sync(pool_options: PoolOptions, accept: tuple[str, ...], retry_password: boo
     licraft policy sync --accept "CAD Designers"
     """
     with pool_options.create_client() as client:
-        _fetch_ldap_groups(client)
         groups = client.sync_ldap_groups(accept=accept, retry_password=retry_password)
         return _print_ldap_groups(pool_options, groups)
-
-
-def _fetch_ldap_groups(client: Client) -> LdapGroupList:
-    try:
-        return client.ldap_groups()
-    except NotAuthorized, PoolUnavailable:
-        raise
-    except ClientError as error:
-        raise CommandError(
-            f"servers of an earlier release cannot use LDAP groups: upgrade all servers ({error})"
-        ) from None
 
 
 def _print_ldap_groups(pool_options: PoolOptions, listing: LdapGroupList) -> int:
@@ -425,9 +413,8 @@ def _read_policy_file(file: str) -> tuple[str, Policy]:
 def _preview_policy(client: Client, text: str, read: Policy) -> PolicyPreview:
     """Compute how a policy would affect the current seat holders, without installing it.
 
-    The computation runs in this process instead of on a server, so it needs no admin token and
-    works with servers of any release. The exception is a policy with LDAP groups, which only the
-    servers can read.
+    The computation runs in this process instead of on a server, so it needs no admin token. The
+    exception is a policy with LDAP groups, which only the servers can read.
     """
     from licraft.cli.common.checkout_paging import fetch_checkouts
     from licraft.policies.preview import preview_policy
@@ -439,11 +426,10 @@ def _preview_policy(client: Client, text: str, read: Policy) -> PolicyPreview:
             f"pool {parent}"
         )
     if read.ldap_groups:
-        _fetch_ldap_groups(client)  # An earlier release would preview it without those groups.
         return client.preview_policy(text)
     features = client.features()
     preview = preview_policy(read, features, fetch_checkouts(client, features), datetime.now(UTC))
-    with suppress(ClientError):  # Older servers have no sites.
+    with suppress(ClientError):  # A guest may not list the sites.
         sites = [each.name for each in client.sites().sites]
         preview.sites = announce_policy(read, sites)
         preview.missing += ["those at sites"] if sites else []

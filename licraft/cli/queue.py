@@ -1,7 +1,5 @@
 """`licraft queue`: list the requests that are waiting for seats, in the order of service."""
 
-from functools import partial
-
 import click
 
 from licraft.cli.common.parameters.feature_parameter import feature_parameter
@@ -19,7 +17,6 @@ from licraft.cli.common.terminal.output import (
 from licraft.cli.common.views.products import add_product_column
 from licraft.cli.common.views.queue_messages import format_typical_wait, format_wait_reason
 from licraft.cli.common.views.site_listings import (
-    fetch_with_sites,
     warn_of_unreached_sites,
 )
 from licraft.schema.queue import QueuedView, QueueList
@@ -65,7 +62,7 @@ def queue(pool_options: PoolOptions, feature: str | None, first: str | None) -> 
             client.serve_first(first)
             pool_options.print_result({"first": first}, f"moved {first} to the front of the queue")
             return
-        found = fetch_with_sites(client, "requests", partial(client.queue, feature))
+        found = client.queue(feature, sites=True)
     if pool_options.as_json:
         print_json(found)
         return

@@ -125,7 +125,7 @@ def _revoke_matching(
 ) -> AuthorizationList:
     """Revoke the selected checkouts and add them to `revoked`. Return the last list fetched."""
     while True:
-        listing = checkout_filter.fetch(client, "checkouts")
+        listing = checkout_filter.fetch(client)
         before = len(revoked)
         for each in listing.authorizations:
             if each.id not in revoked and _try_revoke(client, each, failed_sites):

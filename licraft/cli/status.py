@@ -177,7 +177,7 @@ def _fetch_status(session: FastSession) -> tuple[PoolView, list[FeatureView]]:
 
 
 def _fetch_recent_failover(session: FastSession, pool: PoolView) -> FailoverRecord | None:
-    """Fetch the latest failover, if it is recent. Servers of earlier releases record none."""
+    """Fetch the latest failover, if it is recent."""
     if len(pool.servers) == 1 and not pool.removed:
         return None
     listed = fetch_json(session, "/v1/failovers", FailoverList)

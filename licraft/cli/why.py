@@ -175,9 +175,9 @@ def _format_needs(version: str | None, options: dict[str, str]) -> str:
 
 def _fetch_queue(client: Client, feature: str, sites: bool) -> QueueList:
     try:
-        return client.queue(feature, sites=True) if sites else client.queue(feature)
+        return client.queue(feature, sites=sites)
     except ClientError:
-        return _NO_QUEUE  # Version 0.1 cannot list the queue, and the output is useful without it.
+        return _NO_QUEUE  # The output is useful without it.
 
 
 def _needed_seats(check: Check) -> FeatureCount:
@@ -210,7 +210,7 @@ def _find_releasable_seats(client: Client, check: Check) -> list[OwnSeat]:
             _needed_seats(check).feature if check.reason == "no_seats" else check.feature
         )
     except ClientError:
-        return []  # Older servers do not have this endpoint, and guests may not use it.
+        return []  # Guests may not use this endpoint.
     here = socket.gethostname()
     return [each for each in own if not (each.refusal or is_same_host(here, each.client.host))]
 

@@ -41,11 +41,7 @@ class QueuePosition(int):
     ahead: int | None
 
     def __new__(cls, place: int, reason: str = "", ahead: int | None = None) -> QueuePosition:
-        """Create a queue position.
-
-        The wait reason and the number of requests ahead are optional, because earlier releases send
-        neither.
-        """
+        """Create a queue position."""
         self = super().__new__(cls, place)
         self.reason = reason
         self.ahead = ahead

@@ -83,8 +83,7 @@ async function send(path, options) {
   try {
     return await sendOnce(pinned + path, options);
   } catch (error) {
-    // A server of an earlier release neither relays requests nor accepts relayed ones.
-    const notRelayed = error.cause === "relay_failed" || error.message.includes(`/${pinned}`);
+    const notRelayed = error.cause === "relay_failed";
     if (notRelayed || !error.status || error.status > 500) pinnedPath = "";
     if (!notRelayed && (options.method || !(error.status > 500))) throw error;
     return sendOnce(path, options);

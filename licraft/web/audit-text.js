@@ -1,5 +1,5 @@
-// Describes audit records using their structured `change` field. Servers of earlier releases do not send
-// that field, so their records are shown as stored.
+// Describes audit records using their structured `change` field. Records from earlier releases do not have
+// that field, and are shown as stored.
 
 import { roleLabel } from "./api.js";
 import { capitalize, formatCount, formatList } from "./format.js";

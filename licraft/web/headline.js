@@ -53,7 +53,7 @@ export function headline() {
   if (concerns.some(({ code }) => code === "restore_pending")) {
     return { bad: "A backup is being restored.", rest: "No seats are granted until the restore finishes." };
   }
-  const { severity, code, summary } = verdict();
+  const { severity, code, summary } = pool.value.health;
   const seats = featureHeadline();
   if (code === "server_down") return downHeadline(`${summary}.`, servers, seats);
   if (severity === "critical") return { bad: `${summary}.`, rest: CONSEQUENCES[code] ?? (seats.unlicensed ? "" : seats.bad) };
@@ -75,16 +75,6 @@ const CONSEQUENCES = {
   lease_clock_unknown: "Checkouts may fail until the parent pool answers.",
   site_lease_expiry: "Checkouts there are denied.",
 };
-
-/** The server's health verdict. Servers of earlier releases send none, so their most severe alert stands in. */
-function verdict() {
-  const { health, servers, trouble, concerns = [] } = pool.value;
-  if (health) return health;
-  const down = servers.filter((server) => isVoter(server) && !isUp(server)).map(({ name }) => name);
-  if (down.length) return { severity: "critical", code: "server_down", summary: statement(down, "is down", "are down").slice(0, -1) };
-  const worst = concerns.find(({ severity }) => severity === "critical");
-  return worst ? { ...worst, summary: worst.text } : { summary: trouble.length ? formatCount(trouble.length, "alert") : "Healthy" };
-}
 
 function downHeadline(bad, servers, seats) {
   const granting = servers.filter(isGranting).map(({ name }) => name);

@@ -6,7 +6,6 @@ import { formatDuration, formatTime } from "./format.js";
 import { html } from "./library.js";
 import { pool } from "./state.js";
 
-/** Servers of earlier releases do not report backups. */
 export const canSeeLastBackup = () => canAudit() && "last_backup" in pool.value;
 
 export function LastBackup() {

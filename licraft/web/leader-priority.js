@@ -6,7 +6,7 @@ import { html, useState } from "./library.js";
 import { canGrant, pool } from "./state.js";
 
 export function LeaderPriority() {
-  const { leader_priority: names = [] } = pool.value; // Servers of earlier releases do not send it.
+  const { leader_priority: names } = pool.value;
   if (names.length < 2) return null;
   const edit = () => openDialog(() => html`<${PriorityDialog} before=${names} />`);
   return html`<p class="priority">

@@ -114,9 +114,7 @@ function openAddDialog(feature, removedUser = "") {
     const badLine = text.split("\n").findIndex((line) => line.includes("\ufffd")) + 1;
     if (badLine && text !== removedUser)
       throw new ApiError(400, { detail: `Line ${badLine} is not UTF-8 text. Save the file as UTF-8 (in Excel, as "CSV UTF-8").` });
-    // A single plain name also works with servers of earlier releases.
-    const isOneName = text === removedUser || /^[\p{L}\p{N}_.-]+$/u.test(text);
-    const { users } = isOneName ? { users: [text] } : await apiRequest("v1/named-users/parse", { method: "POST", body: { text } });
+    const { users } = text === removedUser ? { users: [text] } : await apiRequest("v1/named-users/parse", { method: "POST", body: { text } });
     return { message: describeAdded(feature, await assignAll(feature, users)) };
   };
   const loadFile = async ({ target }) => {

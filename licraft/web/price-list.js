@@ -19,7 +19,6 @@ function PriceNotes({ product }) {
     ${status !== "valid" && html`<small class="bad">${status.replaceAll("_", " ")}</small>`}`;
 }
 
-// A server of an earlier release does not report the use at sites.
 const countSeats = (product) => product.in_use + (product.in_use_at_sites ?? 0);
 const countUnits = (product) => product.units + (product.units_at_sites ?? 0);
 

@@ -24,22 +24,3 @@ export function limitOf(seats) {
   if (kind === "places" || hasNoFreePlace(seats)) return { free: Math.max(0, places - assigned), total: places, unit: "place" };
   return seats.counts.total === null ? null : { free: freeSeats(seats), total: capacity(seats), unit };
 }
-
-/** Derive `counts` for a server of an earlier release, to which the web UI may fail over during an upgrade. */
-export function deriveCounts(seats) {
-  const { uncounted, named_users: named, booked = 0, reserved = 0, leveled = 0, at_sites = 0, in_use_at_sites = 0 } = seats;
-  const offline = seats.commuters - booked - leveled - at_sites;
-  const taken = seats.in_use + offline + booked + at_sites;
-  const available = uncounted ? null : Math.max(0, seats.deployed - taken - reserved);
-  const unit = seats.products ? "unit" : "seat";
-  return {
-    ...{ unit, leveled, offline, booked, reserved, at_sites, in_use_at_sites, taken, available },
-    ...{ lingering: 0, held_for_down: 0, held_for_queue: 0 },
-    kind: uncounted ? (named ? "places" : "nothing") : `${unit}s`,
-    total: uncounted ? null : seats.deployed,
-    in_use: seats.in_use + offline + in_use_at_sites,
-    places: named?.limit ?? null,
-    places_assigned: named?.assigned ?? 0,
-    is_full: seats.status === "valid" && available === 0,
-  };
-}

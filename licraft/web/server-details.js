@@ -58,13 +58,7 @@ const ServerControls = ({ name }) =>
 
 function confirmReload(name) {
   const onConfirm = async () => {
-    const { steps = [] } =
-      (await apiRequest(path(name, "reload?report=true"), { method: "POST", timeoutMs: 20_000 }).catch((error) => {
-        // Servers of earlier releases do not support the `report` parameter.
-        if (error.field !== "report") throw error;
-        return apiRequest(path(name, "reload"), { method: "POST" });
-      })) ?? {};
-    if (!steps.length) return { message: `${name} is reloading its files. Check its log for errors.` };
+    const { steps } = await apiRequest(path(name, "reload?report=true"), { method: "POST", timeoutMs: 20_000 });
     const bad = steps.some(({ status }) => status === "failed");
     const lines = steps.map((step) => `${step.name}: ${step.status}${step.detail && ` (${step.detail})`}`);
     return { message: `${name} reloaded ${bad ? "only some of " : ""}its files. ${lines.join("; ")}.`, bad };

@@ -3,10 +3,7 @@
 
 import { apiRequest, canView, loadRole, pinServer, receivedDataWithin } from "./api.js";
 import { now, sleep } from "./clock.js";
-import { totalSeats } from "./format.js";
 import { batch, computed, effect, signal } from "./library.js";
-import { deriveCounts } from "./seat-counts.js";
-import { competesForSeats, countNonCompeting } from "./wait-reasons.js";
 
 const POLL_MS = 1000;
 const UNREACHABLE_AFTER_MS = 3000;
@@ -16,8 +13,6 @@ const HISTORY_MS = 20_000;
 /** Polling slows down with the number of features: 4,000 take a server 0.1 s, and are polled every 4 s. */
 const POLL_PER_FEATURE_MS = 1;
 const HISTORY_PER_FEATURE_MS = 60;
-/** Queues longer than this are not polled every second. */
-const MAX_POLLED_QUEUE = 200;
 const HOUR_MS = 3_600_000;
 
 export const pool = signal(null);
@@ -80,43 +75,8 @@ function indexProducts() {
   setIfChanged(payingFeatures, [...byProduct].map(([name, prices]) => [name, prices.map((price) => price.paid_with)]));
 }
 
-/** Whether all servers report their number of waiting requests. Earlier releases do not. */
-const hasWaitingCounts = (seats) => Number.isInteger(seats.pool_waiting);
-
-/**
- * Fallback for earlier releases: the seats that servers are trying to get. A retry briefly counts twice.
- */
-const estimatedShortfall = (seats) =>
-  hasWaitingCounts(seats)
-    ? 0
-    : Math.max(
-        seats.waiting - countNonCompeting(seats),
-        seats.borrowing.open.reduce((sum, borrow) => sum + borrow.need, 0),
-      );
-
-/**
- * The seats requested in each feature's queue, without duplicates. Empty unless the whole queue is
- * known.
- */
-const queued = signal([]);
-const inQueue = computed(() => new Map(queued.value));
-
 /** The number of seats that waiting requests compete for, across the pool. */
-export const seatsShort = (seats) =>
-  hasWaitingCounts(seats) ? seats.wanted : estimatedShortfall(seats) && (inQueue.value.get(seats.feature) ?? estimatedShortfall(seats));
-
-async function loadQueue() {
-  let response = { waiting: [], silent: [] };
-  try {
-    if (features.peek().some(estimatedShortfall) && !isQueueTooLong()) response = await apiRequest("v1/queue");
-  } finally {
-    const whole = response.waiting.length === response.total && !response.silent.length;
-    const all = Map.groupBy(whole ? response.waiting.filter(competesForSeats) : [], (item) => item.feature);
-    setIfChanged(queued, [...all].map(([name, some]) => [name, totalSeats(some)]));
-  }
-}
-
-const isQueueTooLong = () => features.peek().reduce((sum, seats) => sum + estimatedShortfall(seats), 0) > MAX_POLLED_QUEUE;
+export const seatsShort = (seats) => seats.wanted;
 
 /** Whether this pool is a site whose lease of a feature has ended. */
 export const hasLeaseEnded = (seats) => "leasable" in seats && seats.status === "expired";
@@ -136,7 +96,6 @@ export function startPolling() {
   poll(refreshFeatures, () => Math.max(POLL_MS, POLL_PER_FEATURE_MS * featureNames.value.length), {
     old: featuresStaleSince,
   });
-  poll(loadQueue, () => POLL_MS);
   poll(loadHistory, () => Math.max(HISTORY_MS, HISTORY_PER_FEATURE_MS * featureNames.value.length), {
     due: () => canView() && featuresLoaded.value,
   });
@@ -177,7 +136,7 @@ async function loadFeatureChanges() {
   batch(() => {
     for (const seats of response.features) {
       all.add(seats.feature);
-      setIfChanged(feature(seats.feature), { ...seats, counts: seats.counts ?? deriveCounts(seats), index: 0 });
+      setIfChanged(feature(seats.feature), { ...seats, index: 0 });
     }
     setIfChanged(featureNames, [...all]);
     indexProducts();

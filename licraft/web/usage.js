@@ -133,8 +133,7 @@ function ReportProgress({ counting, error, transient, again }) {
   if (needsToken(error)) {
     return html`<p>They contain user names. <button onClick=${() => openSignInDialog()}>Sign in</button></p>`;
   }
-  let why = error instanceof ApiError ? error.message : "The server is not responding";
-  if (error.status === 404 && !view.value.site) why = "This server runs an older release that does not support this view";
+  const why = error instanceof ApiError ? error.message : "The server is not responding";
   return html`<p>
     ${why}. ${transient ? "Retrying…" : error.status >= 500 && html`<button onClick=${again}>Try again</button>`}
   </p>`;

@@ -12,7 +12,7 @@ const LABELS = new Map([
 ]);
 const NON_COMPETING_REASONS = ["limit", "hours", "booking"];
 
-/** The reason why a request waits. Earlier releases send no reason and list only waits for seats. */
+/** The reason why a request waits. */
 export const waitReason = ({ reason }) => LABELS.get(reason || "seats") ?? reason;
 
 /** Whether a request competes for seats. Other requests delay no one and get no wait estimate. */

@@ -2,7 +2,6 @@
 
 import json
 import re
-from datetime import UTC, datetime
 from typing import get_args
 
 import msgspec
@@ -134,21 +133,6 @@ def test_reloading_a_server_is_reported_and_logged(open_ui, pool):
     for token in (made["token"], pool.client):
         for method, part in (("GET", "log"), ("POST", "reload"), ("POST", "stop")):
             assert pool.ask("alpha", method, f"/v1/servers/beta/{part}", token=token).status == 403
-
-
-def test_the_shortfall_comes_from_the_queue_during_an_upgrade(open_ui, pool):
-    cad = pool.feature("alpha") | {"waiting": 4, "pool_waiting": None}
-    item = {"feature": "cad", "count": 1, "since": f"{datetime.now(UTC):%FT%TZ}", "client": {}}
-    queue = {"waiting": [item | {"place": 1}, item | {"place": 2}], "total": 2, "silent": []}
-
-    def stub_earlier_release(page):
-        stub_response(page, "queue*", queue | {"usual": {}})
-        stub_response(
-            page, "feature-changes*", {"whole": True, "features": [cad], "gone": [], "cursor": "c"}
-        )
-
-    page = open_ui(before=stub_earlier_release)
-    expect(headline(page)).to_have_text("cad is full. Waiting requests need 2 more seats.")
 
 
 def test_clients_keep_their_seats_across_a_restart_and_a_shutdown(open_ui, pool):

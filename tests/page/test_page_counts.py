@@ -168,21 +168,6 @@ def test_all_views_give_one_verdict(open_ui, pool, tmp_path):
     page.unroute_all()
 
 
-def test_a_server_of_an_earlier_release_sends_neither_counts_nor_a_verdict(open_ui, pool):
-    view, changes = (pool.get("alpha", f"/v1/{path}").body for path in ("pool", "feature-changes"))
-    del view["health"]
-    for feature in changes["features"]:
-        del feature["counts"]
-
-    def downgrade(page):
-        page.route("**/v1/pool", lambda route: route.fulfill(json=view))
-        page.route("**/v1/feature-changes*", lambda route: route.fulfill(json=changes))
-
-    page = open_ui(before=downgrade)
-    expect(headline(page)).to_have_text("gamma is down. mesh is full.")
-    expect(page.locator(".say")).to_contain_text("22 of 100 seats, 21 of 90 units and 9 uncounted")
-
-
 def test_links_tables_and_the_editor_work_on_a_phone(open_ui):
     page = open_ui("#/feature/view", viewport=PHONE)
     expect(feature_row(page, "view").locator(".row")).to_be_in_viewport()

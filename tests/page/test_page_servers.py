@@ -221,22 +221,6 @@ def test_guests_and_clients_see_the_table_but_no_controls(open_ui, pool):
     assert accessibility_problems(page) == []
 
 
-def test_what_an_earlier_release_does_not_send_is_hidden(open_ui, pool):
-    view = pool.get("alpha", "/v1/pool").body
-    del view["leader_priority"], view["last_backup"]
-    view["servers"][2]["state"] = "down"
-
-    def downgrade(page):
-        page.route("**/v1/pool", lambda route: route.fulfill(json=view))
-        missing = re.compile("/v1/(failovers|transfers)")
-        page.route(missing, lambda route: route.fulfill(status=404, json={}))
-
-    page = open_ui("#/servers", before=downgrade)
-    expect(page.get_by_role("columnheader", name="gamma")).to_have_text(re.compile(r"down\s*$"))
-    hidden = re.compile("Failovers|transfers|priority|backup|return in|undefined|NaN")
-    expect(page.locator("main")).not_to_contain_text(hidden)
-
-
 def test_nine_servers_and_500_features_are_paged_and_filtered(open_ui, pool):
     view, changes = (pool.get("alpha", f"/v1/{path}").body for path in ("pool", "feature-changes"))
     names = ["alpha", *(f"server-{number}" for number in range(2, 10))]

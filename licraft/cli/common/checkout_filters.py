@@ -1,13 +1,11 @@
 """The selection of checkouts by host, user and feature, which `holders` and `revoke` share."""
 
 from collections.abc import Iterable
-from functools import partial
 from itertools import product
 from typing import TYPE_CHECKING, NamedTuple
 
 from licraft.cli.common.terminal.output import print_message
-from licraft.cli.common.views.site_listings import fetch_with_sites, warn_of_unreached_sites
-from licraft.errors import InvalidRequest
+from licraft.cli.common.views.site_listings import warn_of_unreached_sites
 from licraft.util.user_host_matching import host_prefixes, is_same_host, matches_user
 
 if TYPE_CHECKING:
@@ -22,13 +20,9 @@ class CheckoutFilter(NamedTuple):
     user: str | None
     feature: str | None
 
-    def fetch(
-        self, client: Client, description: str, server: str | None = None
-    ) -> AuthorizationList:
+    def fetch(self, client: Client, server: str | None = None) -> AuthorizationList:
         """Fetch the matching checkouts of the pool and its sites, or of one server or site."""
-        found = fetch_with_sites(
-            client, description, partial(self._fetch_candidates, client, server)
-        )
+        found = self._fetch_candidates(client, server)
         found.authorizations = [each for each in found.authorizations if self._matches(each)]
         return found
 
@@ -37,20 +31,12 @@ class CheckoutFilter(NamedTuple):
             not self.user or matches_user(self.user, checkout.client.user)
         )
 
-    def _fetch_candidates(
-        self, client: Client, server: str | None, *, sites: bool = False
-    ) -> AuthorizationList:
+    def _fetch_candidates(self, client: Client, server: str | None) -> AuthorizationList:
         """Fetch the checkouts that may match. The server's search for a host is not exact."""
         if not self.host:
-            return client.authorizations(self.feature, self.user, server, sites=sites)
+            return client.authorizations(self.feature, self.user, server, sites=True)
         search = next(host_prefixes(self.host), self.host)
-        try:
-            return client.authorizations(self.feature, None, server, search=search, sites=sites)
-        except InvalidRequest as error:
-            if error.field == "sites":
-                raise
-            # Version 0.1 servers do not support search.
-            return client.authorizations(self.feature, None, server)
+        return client.authorizations(self.feature, None, server, search=search, sites=True)
 
 
 def list_names(given: Iterable[str]) -> tuple[str, ...]:

@@ -3,7 +3,6 @@
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from licraft.errors import InvalidRequest
 from licraft.schema.checkout_pagination import CheckoutPager
 from licraft.schema.features import FeatureView
 
@@ -17,11 +16,8 @@ def fetch_checkouts(
     """Fetch every page of checkouts for all `features`, or only for `feature` if it is given."""
     pager = CheckoutPager(features, feature)
     for query in pager:
-        try:
-            page = client.authorizations(
-                query.feature, server=query.server, limit=query.limit, start=query.start
-            )
-        except InvalidRequest:  # Older releases do not know `limit` or `from`.
-            page = client.authorizations(query.feature, server=query.server)
+        page = client.authorizations(
+            query.feature, server=query.server, limit=query.limit, start=query.start
+        )
         pager.add_page(query, page)
     return pager

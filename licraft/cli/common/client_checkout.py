@@ -66,7 +66,7 @@ def check_out(
         "on_ending": warn_time_limit,
     }
     try:
-        if len(wanted_seats) == 1:  # Version 0.1 servers support only single-feature requests.
+        if len(wanted_seats) == 1:
             ((feature, count),) = wanted_seats.items()
             seat = client.checkout(
                 feature, count, *terms, options=options, alternatives=alternatives, **callbacks

@@ -28,7 +28,7 @@ def announce_ending(
 ) -> bool:
     """Print the selected checkouts by feature. Return False if there are certainly none."""
     try:
-        lists = [each.fetch(client, "checkouts", site) for each in filters]
+        lists = [each.fetch(client, site) for each in filters]
     except (Denied, InvalidRequest, PoolUnavailable) as error:
         print_message(f"the affected checkouts cannot be listed: {error}")
         return True

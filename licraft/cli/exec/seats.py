@@ -120,7 +120,7 @@ class ExecSeats:
         id = os.urandom(16).hex()
         ((feature, count),) = self._requested_seats.items()
         request: dict[str, Any] = {"feature": feature, "count": count, "version": self._version}
-        if self._alternatives:  # Older servers reject the field.
+        if self._alternatives:
             request["alternatives"] = self._alternatives
         request |= {**_booking_request_field(), "id": id, "client": self._identity}
         wait_s = min(wait_s, MAX_FAST_WAIT_S)
@@ -325,10 +325,7 @@ class ExecSeats:
 
 
 def _booking_request_field() -> dict[str, str]:
-    """Return the `booking` field for a checkout request.
-
-    Outside a batch job the field is omitted, because older servers reject it.
-    """
+    """Return the `booking` field for a checkout request, which only a batch job has."""
     job = find_booking_name()
     return {"booking": job} if job else {}
 

@@ -24,7 +24,6 @@ from licraft.cli.flexnet.report import (
     LicenseLine,
     LicenseServerSystem,
 )
-from licraft.errors import Denied
 from licraft.errors import UnknownFeature as NoSuchFeature
 from licraft.schema.checkouts import AuthorizationView, ClientInfo
 from licraft.schema.features import FeatureView
@@ -395,14 +394,10 @@ def _format_reservation_owner(people: str) -> tuple[str, str]:
 
 
 def _fetch_waiting_requests(client: Client, feature: str | None) -> list[QueuedView]:
-    """Fetch the waiting requests; empty for a version 0.1 pool, which has no queue endpoint."""
-    try:
-        found = client.queue(feature)
-        if found.total > len(found.waiting):  # Earlier releases ignore the limit.
-            found = client.queue(feature, limit=2 * found.total)
-        return found.waiting
-    except Denied:
-        return []
+    found = client.queue(feature)
+    if found.total > len(found.waiting):
+        found = client.queue(feature, limit=2 * found.total)
+    return found.waiting
 
 
 def _build_queued_request(

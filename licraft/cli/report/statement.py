@@ -12,7 +12,7 @@ import click
 from licraft.cli.common.parameters.options import PoolOptions, with_pool_options
 from licraft.cli.common.terminal.errors import CommandError
 from licraft.cli.common.terminal.output import print_json, print_message
-from licraft.errors import Denied, PoolUnavailable
+from licraft.errors import PoolUnavailable
 from licraft.util.atomic_files import write_atomically
 
 if TYPE_CHECKING:
@@ -137,10 +137,6 @@ def _fetch_statement(pool_options: PoolOptions, query: dict[str, str]) -> bytes:
                 time.sleep(_POLL_S)  # The server is still reading its usage log.
         except PoolUnavailable as error:
             errors.append(str(error))
-        except Denied as error:
-            if error.code != "not_found":
-                raise
-            errors.append(f"{url}: this server's release cannot write statements, so upgrade it")
         else:
             return body
     raise PoolUnavailable("; ".join(errors))

@@ -17,7 +17,7 @@ from licraft.cli.common.parameters.options import PoolOptions
 from licraft.cli.common.terminal.errors import CommandError
 from licraft.cli.common.terminal.messages import is_stderr_terminal
 from licraft.config.demo import DEMO_POOL
-from licraft.errors import Denied, InvalidRequest, LicraftError, PoolUnavailable
+from licraft.errors import InvalidRequest, LicraftError, PoolUnavailable
 from licraft.reports.log.log_events import CurrentCheckouts, UsageLogReader
 from licraft.reports.log.log_summary import LogPart
 from licraft.reports.model.periods import ReportPeriod
@@ -30,8 +30,6 @@ from licraft.util.clock import format_timestamp
 from licraft.util.value_parsing import relay_url
 
 if TYPE_CHECKING:
-    from licraft.client import Client
-    from licraft.schema.offline import OfflineView
     from licraft.server.usage.site_replay import CompanyReportBuilder
 
 _RESPONSE_TIMEOUT_S = 120.0
@@ -164,7 +162,7 @@ def fetch_logs_from_pool(
         view = client.pool()
         features = client.features()
         found = fetch_checkouts(client, features)
-        offline = _fetch_offline_checkouts(client)
+        offline = client.offline()
     listing = AuthorizationList(found.checkouts, bool(found.truncated), found.as_of)
     seats = {feature.feature: feature.deployed for feature in features}
     licensed = {feature.feature: feature.entitled for feature in features}
@@ -278,26 +276,10 @@ def run_with_progress(times: Iterable[float], period: ReportPeriod) -> None:
         gc.enable()
 
 
-def _fetch_offline_checkouts(client: Client) -> list[OfflineView]:
-    """Return the pool's offline checkouts.
-
-    The result is empty for a version 0.1 pool, which does not support them.
-    """
-    try:
-        return client.offline()
-    except Denied:
-        return []
-
-
 def _fetch_site_logs(pool_options: PoolOptions, url: str) -> list[SiteUsageLog]:
     decode = msgspec.json.Decoder(SiteUsageLog).decode_lines
-    try:
-        listing = _stream_lines(pool_options, url, "/v1/usage/sites", {})
-        return [site for lines in listing for site in decode(lines)]
-    except Denied as error:
-        if error.code != "not_found":
-            raise
-        return []  # Earlier releases have no sites.
+    listing = _stream_lines(pool_options, url, "/v1/usage/sites", {})
+    return [site for lines in listing for site in decode(lines)]
 
 
 def _fetch_log_parts(
@@ -313,7 +295,7 @@ def _fetch_log_parts(
         listing = _stream_lines(pool_options, url, "/v1/usage/summaries", query)
         files = [(f.file, decode_summary(f.summary)) for lines in listing for f in decode(lines)]
     except LicraftError, msgspec.MsgspecError:
-        files = []  # Earlier releases have no summaries. Any other error recurs below.
+        files = []  # The events make up for damaged summaries. Any other error recurs below.
     if not any(stored for _, stored in files):
         yield LogPart(_stream_lines(pool_options, url, "/v1/usage", query))
         return

@@ -9,7 +9,6 @@ from licraft.cli.top.pool_state import ObservedPool
 from licraft.cli.top.ui_state import UiState
 from licraft.client import AsyncClient
 from licraft.errors import ClientError, PoolUnavailable
-from licraft.schema.queue import QueuedView
 
 _POLL_INTERVAL_S = 1.0
 _IDLE_FACTOR = 10
@@ -45,7 +44,7 @@ async def poll_pool(
         try:
             if feature := ui.feature:
                 listing = await client.authorizations(feature, limit=MAX_HOLDERS)
-                queue = await _fetch_queue(client, feature)
+                queue = (await client.queue(feature)).waiting
                 observed_pool.holders = listing.authorizations
                 observed_pool.queue = queue
                 observed_pool.holders_feature = feature
@@ -65,15 +64,6 @@ async def poll_pool(
         with suppress(TimeoutError):
             async with asyncio.timeout(rest_s):
                 await opened.wait()
-
-
-async def _fetch_queue(client: AsyncClient, feature: str) -> list[QueuedView]:
-    try:
-        return (await client.queue(feature)).waiting
-    except PoolUnavailable:
-        raise
-    except ClientError:
-        return []  # Version 0.1 has no queue endpoint.
 
 
 async def stream_events(

@@ -6,7 +6,6 @@ from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
 
 from licraft.cli.common.views.pool_summary import (
-    count_needed_seats,
     count_used_seats,
 )
 from licraft.schema.checkouts import AuthorizationView
@@ -57,7 +56,7 @@ class ObservedPool:
 
 def _fullness_sort_key(seats: FeatureView) -> tuple[object, ...]:
     counts = seats.seat_counts
-    return -count_needed_seats(seats), -counts.fullness, -counts.in_use, seats.feature
+    return -seats.wanted, -counts.fullness, -counts.in_use, seats.feature
 
 
 SORT_ORDERS: dict[str, Callable[[FeatureView, Counter[str]], tuple[object, ...]]] = {

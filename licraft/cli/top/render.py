@@ -18,7 +18,6 @@ from licraft.cli.common.terminal.output import (
 )
 from licraft.cli.common.views.pool_summary import (
     count_blocked_requests,
-    count_needed_seats,
     count_reserved_seats,
     count_used_seats,
     count_waiting_requests,
@@ -131,7 +130,7 @@ def _render_header(observed_pool: ObservedPool, ui: UiState) -> list[Text]:
         first = Text(sanitize_for_terminal(observed_pool.outage_message), style="bold red")
     else:
         well = not collect_alerts(observed_pool.pool) and not any(
-            map(count_needed_seats, observed_pool.features)
+            feature.wanted for feature in observed_pool.features
         )
         first = Text(
             sanitize_for_terminal(format_pool_summary(observed_pool.pool, observed_pool.features)),
@@ -152,7 +151,7 @@ def _summarize_feature(name: str, observed_pool: ObservedPool) -> str:
     found = next((feature for feature in observed_pool.features if feature.feature == name), None)
     if found is None:
         return f"{name}: no longer in the license"
-    waits = f", {count_needed_seats(found)} needed" if count_needed_seats(found) else ""
+    waits = f", {found.wanted} needed" if found.wanted else ""
     waits += (
         f", {count_waiting_requests(found)} in the queue" if count_waiting_requests(found) else ""
     )
@@ -179,7 +178,7 @@ def _render_feature_table(
         limit: lambda feature: format_limit(feature.seat_counts),
         "FREE": lambda feature: format_available(feature.seat_counts),
         **{name: FEATURE_COLUMNS[name] for name in _SITE_COLUMNS if name not in omitted},
-        "NEEDED": lambda feature: count_needed_seats(feature) or None,
+        "NEEDED": lambda feature: feature.wanted or None,
         "QUEUE": lambda feature: count_waiting_requests(feature) or None,
         "DENIED": lambda feature: denied[feature.feature] or None,
         "STATUS": lambda feature: "" if feature.status == "valid" else feature.status,
@@ -190,7 +189,7 @@ def _render_feature_table(
     if not any(map(count_reserved_seats, observed_pool.features)):
         del table["RESERVED"]
     if not any(
-        count_blocked_requests(f) or count_waiting_requests(f) != count_needed_seats(f)
+        count_blocked_requests(f) or count_waiting_requests(f) != f.wanted
         for f in observed_pool.features
     ):
         del table["QUEUE"]
@@ -322,7 +321,7 @@ def _feature_color(feature: FeatureView) -> str:
     The color is red if users are waiting or the license is not valid, and yellow if no seats are
     free. The row's text conveys the same information without color.
     """
-    if count_needed_seats(feature) or feature.status != "valid":
+    if feature.wanted or feature.status != "valid":
         return "red"
     return "yellow" if feature.seat_counts.is_full and not feature.obtainable else ""
 

@@ -75,7 +75,7 @@ FEATURE: Body = {
     "reserved": 0,
     "overdraft": 0,
     "overdrawn": 0,
-    "pool_waiting": None,
+    "pool_waiting": 0,
     "waiting_for": {},
     "wanted": 0,
     "by_options": [],

@@ -82,23 +82,21 @@ def test_the_command_works_through_a_load_balancer_without_a_public_url(pool, mo
     assert list_shares(*options) == expected
 
 
-@pytest.mark.parametrize("is_released", [False, True])
-def test_the_command_agrees_with_the_events(pool, tmp_path, monkeypatch, is_released):
-    """One summary is damaged, and an earlier release does not have the route at all."""
-    damaged = summary_path(list_usage_files(folder(pool))[3 + is_released])
+def test_the_command_agrees_with_the_events(pool, tmp_path, monkeypatch):
+    """One summary is damaged."""
+    damaged = summary_path(list_usage_files(folder(pool))[3])
     damaged.write_bytes(damaged.read_bytes().replace(b"cad", b"cae"))
     stream, paths = usage_logs.stream_response_body, []
 
     def record(options, url, path):
         paths.append(path)
-        path = path.replace("summaries", "unknown") if is_released else path
         yield from stream(options, url, path)
 
     monkeypatch.setattr(usage_logs, "stream_response_body", record)
     UsageFiles(tmp_path).append(pool.lines)
     found = list_shares("--server", pool.urls["alpha"], "--token", pool.admin)
     assert found == list_shares("--dir", str(tmp_path))
-    assert sum("file=" in path for path in paths) == (0 if is_released else 2)
+    assert sum("file=" in path for path in paths) == 2
 
 
 def test_a_report_preempts_the_building_of_summaries(pool, request):

@@ -58,7 +58,7 @@ def call_with_feature_counts[T](
 
     A feature's name may itself contain `=`. A single argument such as `a=b` is first tried as
     FEATURE=N. If that fails and the pool has a feature named `a=b`, the whole argument is used as
-    the feature name, as in earlier releases.
+    the feature name.
     """
     try:
         wanted = parse_feature_counts(words, count)

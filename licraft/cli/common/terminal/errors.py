@@ -157,7 +157,7 @@ def print_error(error: BaseException) -> None:
         elif "--address NEW_ADDRESS" in str(error):
             step = ""  # `status` has found the cause.
         elif "`vendor_keys`" in step and "`vendor_keys`" in str(error):
-            step = ""  # Only older servers give no advice.
+            step = ""  # The server has given that advice.
         elif "--server" in step and f"{DEFAULT_URL}:" in str(error):
             step = _explain_default_server() or step
         print_message(f"{error}; {step}" if step else str(error))

@@ -1,7 +1,6 @@
 """How commands show the editions and versions of holders, and find those that are in the way."""
 
 from collections.abc import Mapping, Sequence
-from functools import partial
 from typing import TYPE_CHECKING
 
 from msgspec import UNSET
@@ -9,7 +8,7 @@ from msgspec.structs import replace
 
 from licraft.cli.common.terminal.output import Columns
 from licraft.cli.common.views.products import add_product_column
-from licraft.cli.common.views.site_listings import fetch_with_sites, warn_of_unreached_sites
+from licraft.cli.common.views.site_listings import warn_of_unreached_sites
 from licraft.core.licenses.editions import SERVER_OPTIONS
 from licraft.core.product_version import covers_version
 from licraft.schema.checkout_dry_run import Check
@@ -39,8 +38,7 @@ def fetch_helpful_holders(
 ) -> AuthorizationList:
     """Return the holders that `check` names, and those at sites whose seats fit its request."""
     feature = (check.paid or check).feature
-    fetch = partial(client.authorizations, feature, limit=_MAX_HOLDERS)
-    found = fetch_with_sites(client, "holders", fetch)
+    found = client.authorizations(feature, limit=_MAX_HOLDERS, sites=True)
     warn_of_unreached_sites(found.unreached)
     wanted = {f"{name}={text}" for name, text in options.items() if name not in SERVER_OPTIONS}
     if wanted and (editions := client.feature(feature).by_options):

@@ -16,26 +16,9 @@ from licraft.util.plurals import format_count
 NO_LIMIT = "no limit"
 
 
-def count_needed_seats(feature: FeatureView) -> int:
-    """Return the total number of seats that a feature's queued requests are waiting for.
-
-    The count covers the whole pool, as far as the server that reported the feature knows.
-    """
-    if feature.pool_waiting is not None:
-        return feature.wanted
-    own = feature.wanted if feature.waiting_for else feature.waiting
-    return max(own, sum(borrow.need for borrow in feature.borrowing.open))
-
-
 def count_waiting_requests(feature: FeatureView) -> int:
-    """Return the number of requests that are waiting for a feature in the whole pool.
-
-    Normally the server reports this total. Servers of earlier releases do not, so a lower bound is
-    returned instead.
-    """
-    if feature.pool_waiting is not None:
-        return feature.pool_waiting
-    return max(feature.waiting, sum(borrow.need > 0 for borrow in feature.borrowing.open))
+    """Return the number of requests that are waiting for a feature in the whole pool."""
+    return feature.pool_waiting or 0
 
 
 def count_blocked_requests(feature: FeatureView) -> int:
@@ -76,7 +59,7 @@ def _format_needed(features: Sequence[FeatureView]) -> str:
     """Return what the waiting requests need, such as `2 seats and 25 units`."""
     needed = Counter[str]()
     for feature in features:
-        needed[feature.seat_counts.unit] += count_needed_seats(feature)
+        needed[feature.seat_counts.unit] += feature.wanted
     return " and ".join(format_count(count, unit) for unit, count in sorted(needed.items()))
 
 
@@ -95,7 +78,7 @@ def format_pool_summary(pool: PoolView, features: Sequence[FeatureView]) -> str:
         return f"{verdict.summary}: {figures}"
     if is_electing_leader(pool):
         return f"Electing a leader, still granting seats: {figures}"
-    if waited := [feature for feature in features if count_needed_seats(feature)]:
+    if waited := [feature for feature in features if feature.wanted]:
         return f"{_describe_shortage(waited)}: {figures}"
     if verdict.severity == "warning":
         return f"{verdict.summary}: {figures}"

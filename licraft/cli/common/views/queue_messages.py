@@ -36,11 +36,7 @@ def format_queue_position(position: QueuePosition, typical_wait_s: float | None 
 
 
 def format_wait_reason(reason: str) -> str:
-    """Describe why a checkout request is waiting in the queue.
-
-    Servers of earlier releases send no reason. They list only requests that are waiting for free
-    seats, so an empty reason is described as "not enough seats".
-    """
+    """Describe why a checkout request is waiting in the queue."""
     return _REASONS.get(reason or WaitReason.SEATS, reason)
 
 

@@ -1,12 +1,11 @@
 """How the commands at a parent pool include its sites, or say that they leave them out."""
 
-from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from msgspec import UnsetType
 
 from licraft.cli.common.terminal.output import join_names, print_message
-from licraft.errors import ClientError, InvalidRequest
+from licraft.errors import ClientError
 from licraft.schema.checkouts import AuthorizationView
 from licraft.schema.release_requests import Ask
 from licraft.schema.unreached_sites import UnreachedSite
@@ -24,17 +23,6 @@ def has_sites(client: Client) -> bool:
         return bool(client.pool().sites)
     except ClientError:
         return False  # This only adds to a result that the command already has.
-
-
-def fetch_with_sites[T](client: Client, description: str, fetch: Callable[..., T]) -> T:
-    """Fetch a list with `sites=True`, or without the sites from a server that is too old."""
-    try:
-        return fetch(sites=True)
-    except InvalidRequest as error:
-        if error.field != "sites":
-            raise
-    note_omitted_sites(client, description)
-    return fetch()
 
 
 def note_omitted_sites(client: Client, description: str) -> None:

@@ -17,7 +17,7 @@ from licraft.cli.flexnet.snapshot import (
     assign_handles,
     build_server_system,
 )
-from licraft.errors import Denied, PoolUnavailable, UnknownFeature
+from licraft.errors import PoolUnavailable, UnknownFeature
 from licraft.schema.bookings import BookedFeature, BookingView
 from licraft.schema.checkouts import AuthorizationList, AuthorizationView, ClientInfo
 from licraft.schema.features import AllocationView, BorrowingView, FeatureView, ProductView
@@ -64,16 +64,13 @@ class FakeClient:
     seats: list[AuthorizationView]
     most: int = 1000
     silent: tuple[str, ...] = ()
-    waiting: list[QueuedView] | None = None
-    """Who waits; None for a pool that does not tell."""
+    waiting: list[QueuedView] = field(default_factory=list)
     asked: list[tuple[str | None, str | None]] = field(default_factory=list)
     kept: OfflineAndReservedSeats = field(
         default_factory=lambda: OfflineAndReservedSeats([], {}, [])
     )
 
     def queue(self, feature: str | None, limit: int = 1000) -> QueueList:
-        if self.waiting is None:
-            raise Denied("no GET /v1/queue", "not_found")
         return QueueList(self.waiting[:limit], len(self.waiting), {}, [])
 
     def offline(self) -> list[OfflineView]:
