@@ -20,10 +20,10 @@ export const reloadResources = () => {
   for (const read of reloaders) read();
 };
 
-/** Fetch a resource. Return null if the user may not read it, or if the server is of a release without it. */
+/** Fetch a resource. Return null if the user may not read it. */
 export const loadIfAvailable = (path) =>
   apiRequest(path).catch((error) => {
-    if (![401, 403, 404].includes(error.status)) throw error;
+    if (![401, 403].includes(error.status)) throw error;
     return null;
   });
 

@@ -1,4 +1,4 @@
-"""Programs of each release that hold one seat, and print what happens to it, one line each."""
+"""Programs of a release that hold one seat, and print what happens to it, one line each."""
 
 import os
 import shutil
@@ -13,21 +13,20 @@ ROOT = Path(__file__).resolve().parents[2]
 TODAY = "today"
 
 PYTHON = """
-import inspect, os, time
+import os, time
 from licraft.client import Client, LicraftError
 
 key = os.environ.get("VENDOR_KEY")
 with Client(os.environ["LICRAFT_SERVERS"].split(","), vendor_key=key) as client:
-    warn = {"on_asked": lambda seat, by, note: print("warned:", note, flush=True)}
-    can_warn = "on_asked" in inspect.signature(client.checkout).parameters
+    warn = lambda seat, by, note: print("warned:", note, flush=True)
     try:
-        seat = client.checkout("cad", wait=30, **(warn if can_warn else {}))
+        seat = client.checkout("cad", wait=30, on_asked=warn)
     except LicraftError as error:
         raise SystemExit(f"refused: {type(error).__name__}: {error}")
     print("granted", flush=True)
     while seat.valid:
-        time.sleep(0.1)  # The earliest releases have no callback for this.
-    print("lost:", seat.lost_reason, getattr(seat, "lost_detail", ""), flush=True)
+        time.sleep(0.1)
+    print("lost:", seat.lost_reason, seat.lost_detail, flush=True)
 """
 
 C = r"""
@@ -46,9 +45,7 @@ int main(void) {
     licraft_seat *seat = licraft_checkout(client, "cad", 1, 30, NULL, &error);
     if (!seat) return printf("refused: %d: %s\n", error.code, error.text), 1;
     for (puts("granted"); licraft_valid(seat, &error); usleep(100000)) { /* The API is polled. */
-#ifdef LICRAFT_VERSION
         licraft_text(seat, NULL, "ask", text, sizeof text);
-#endif
         if (strcmp(text, shown)) printf("warned: %s\n", strcpy(shown, text));
     }
     printf("lost: %s\n", error.text);

@@ -8,7 +8,7 @@ import pytest
 from integration.helpers.c_event_driver import GRANTED, NOT_LICENSED, NOT_PROVED, NOTHING
 from integration.helpers.c_event_driver import claims_fixture as claims_fixture
 from integration.helpers.c_programs import ROOT, CProgram
-from released.upgrade_fixtures import PATIENCE_S
+from released.upgrade_fixtures import PATIENCE_S, PREVIOUS
 from released.upgrade_fixtures import pool as pool
 from released.upgrade_fixtures import python as python
 from support.polling import wait_for
@@ -100,9 +100,8 @@ def test_a_priced_alternative_keeps_its_price_in_a_failover(make_pool, claims):
     assert program.paid() == ("units", 25)
 
 
-@pytest.mark.parametrize("release", ["acbfdd5c"])
-def test_a_released_c_client_verifies_a_price_code(release, make_pool, tmp_path):
-    build = f"""git -C '{ROOT}' archive {release} clients/c | tar -x
+def test_a_released_c_client_verifies_a_price_code(make_pool, tmp_path):
+    build = f"""git -C '{ROOT}' archive {PREVIOUS} clients/c | tar -x
         cc -DLICRAFT_OPENSSL clients/c/tests/commands.c clients/c/licraft.c -o commands \
             -lcurl -lcrypto -lpthread"""
     subprocess.run(["bash", "-ec", build], cwd=tmp_path, check=True)

@@ -5,7 +5,7 @@ from contextlib import closing
 
 import pytest
 from support.network.relays import Network
-from support.real.processes import READY_S, SHORT_LEASE_S, wait_for
+from support.real.processes import SHORT_LEASE_S
 from support.real.site_processes import (
     add_site,
     install_bound_license,
@@ -16,10 +16,10 @@ from support.real.site_processes import (
 
 from licraft.licensing.keys import public_text
 from released.site_programs import TODAY, Programs
+from released.upgrade_fixtures import PREVIOUS
 
 pytest_plugins = ["support.real.pool_fixtures"]
 
-FIRST_WITH_SITE_PROOFS = "94bd2dce"
 WARNING = "save your work"
 TTL_S = 6.0
 
@@ -51,16 +51,16 @@ def connect(make_pool, network):
     return connect
 
 
-def build_programs_that_accept_site_proofs(programs):
+def build_all(programs):
     return [
         *programs.build(TODAY, "python", "c", "exec"),
-        *programs.build(FIRST_WITH_SITE_PROOFS, "python", "c", "exec"),
+        *programs.build(PREVIOUS, "python", "c", "exec"),
     ]
 
 
 @pytest.mark.gate
 def test_proved_seats_outlast_the_link_and_end_after_a_warning(programs, connect, network):
-    names = build_programs_that_accept_site_proofs(programs)
+    names = build_all(programs)
     parent, site = connect(lease=20)
     programs.start(names, site, vendor_key=public_text(parent.vendor.public))
     programs.wait_for_output(names, "granted")
@@ -81,7 +81,7 @@ def test_proved_seats_outlast_the_link_and_end_after_a_warning(programs, connect
 def test_proved_seats_survive_a_failover_without_the_link_and_a_late_renewal(
     programs, connect, network
 ):
-    names = build_programs_that_accept_site_proofs(programs)
+    names = build_all(programs)
     parent, site = connect(servers=3, ttl_s=10.0, lease=60, floor=8)
     programs.start(names, site, vendor_key=public_text(parent.vendor.public))
     programs.wait_for_output(names, "granted")
@@ -98,24 +98,8 @@ def test_proved_seats_survive_a_failover_without_the_link_and_a_late_renewal(
 
 
 @pytest.mark.soak
-def test_older_clients_refuse_a_sites_proof_and_work_without_proofs(programs, connect):
-    names = [*programs.build("8784bca", "python"), *programs.build("1d774c8", "python", "c")]
-    parent, site = connect(floor=5)
-    programs.start(names, site, vendor_key=public_text(parent.vendor.public))
-    for name in names:
-        assert programs.exit_status(name) == 1
-        assert ("refused: 5: " if name.startswith("c ") else "NotProved") in programs.output(name)
-    wait_for(lambda: not site.holders("alpha"), READY_S, "the refused seats are free")
-
-    programs.start(names, site)
-    programs.wait_for_output(names, "granted")
-    time.sleep(1.5 * TTL_S)  # Only renewals can keep the seats for this long.
-    assert programs.running() == names
-
-
-@pytest.mark.soak
 def test_a_program_that_lists_both_pools_has_one_seat(programs, connect, network):
-    names = build_programs_that_accept_site_proofs(programs)
+    names = build_all(programs)
     parent, site = connect(ttl_s=15.0, floor=len(names))
     programs.start(names, site, parent, vendor_key=public_text(parent.vendor.public))
     programs.wait_for_output(names, "granted")
@@ -137,7 +121,7 @@ def test_a_program_that_lists_both_pools_has_one_seat(programs, connect, network
 def test_a_checkout_that_both_pools_could_grant_gets_one_seat(programs, connect, network):
     names = [
         *programs.build(TODAY, "python", "c"),
-        *programs.build(FIRST_WITH_SITE_PROOFS, "python", "c"),
+        *programs.build(PREVIOUS, "python", "c"),
     ]
     parent, site = connect(ttl_s=60.0)
     site.pause("alpha")  # The requests stay in its sockets, and the programs go on to the parent.

@@ -1,4 +1,4 @@
-"""Today's client checks options and moves to a renewal code on real servers of each release."""
+"""Today's client checks options and moves to a renewal code on the previous release's servers."""
 
 from datetime import UTC, datetime, timedelta
 from unittest.mock import patch

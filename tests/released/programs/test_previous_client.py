@@ -1,4 +1,4 @@
-"""Programs that were built with each release check out a product, without knowing about prices."""
+"""A program that was built with the previous release holds a product at today's server."""
 
 import subprocess
 
@@ -37,13 +37,12 @@ for seat in seats[::2]:
     wait_for_heartbeat(seat)
 report("renewed", seats)
 assert all([seat.checkin() for seat in seats])
-if hasattr(Client, "take_offline"):  # Version 0.1.0 has no offline seats.
-    for client in clients:
-        client.take_offline("sim", count=2)
-        client.renew_offline("sim")
-        with client.checkout("sim", 2) as seat:
-            report("offline" if seat.offline else "online", [seat])
-        client.return_offline("sim")
+for client in clients:
+    client.take_offline("sim", count=2)
+    client.renew_offline("sim")
+    with client.checkout("sim", 2) as seat:
+        report("offline" if seat.offline else "online", [seat])
+    client.return_offline("sim")
 for client in clients:
     client.close()
 """
@@ -72,15 +71,13 @@ def pool(tmp_path_factory):
         pool.close()
 
 
-def test_released_client_holds_a_product(python, pool, request, tmp_path, monkeypatch):
+def test_released_client_holds_a_product(python, pool, tmp_path, monkeypatch):
     def has_units_in_use(expected):
         units = pool.get("alpha", "/v1/features/units").body
         return units["servers"]["alpha"]["in_use"] + units["commuters"] == expected
 
     monkeypatch.setenv("LICRAFT_OFFLINE", str(tmp_path / "offline"))
-    steps = [("renewed sim=2 gui=2 sim=2 gui=2", 107)]
-    if request.node.callspec.params["python"] != "8784bca":
-        steps += [("offline sim=2", 50)] * 2
+    steps = [("renewed sim=2 gui=2 sim=2 gui=2", 107), *[("offline sim=2", 50)] * 2]
     arguments = [pool.urls["alpha"], pool.client, pool.directory / "vendor.pub"]
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
     with subprocess.Popen([*python, "-c", PROGRAM, *arguments], **pipes) as program:
