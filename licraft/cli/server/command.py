@@ -56,11 +56,8 @@ def reload_server(pool_options: PoolOptions, name: str) -> None:
     if pool_options.as_json:
         print_json(report)
     else:
-        lines = [str(step) for step in report.steps]
-        for line in lines or [
-            f"{name} is reloading; it runs an older release, so see its log for the result"
-        ]:
-            click.echo(sanitize_for_terminal(line))
+        for step in report.steps:
+            click.echo(sanitize_for_terminal(str(step)))
     if failed_steps(report.steps):
         raise SystemExit(DENIED)
 

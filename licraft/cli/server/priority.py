@@ -1,12 +1,10 @@
 """`licraft server priority`: show or change the leader priority list."""
 
 import click
-from msgspec import UNSET
 
 from licraft.cli.backup.reminder import remind_if_interactive
 from licraft.cli.common.parameters.options import PoolOptions, with_pool_options
 from licraft.cli.common.terminal.output import sanitize_for_terminal
-from licraft.errors import InvalidRequest
 from licraft.schema.servers import PriorityAnswer
 from licraft.util.value_parsing import NAME_PATTERN
 
@@ -33,20 +31,11 @@ def priority(pool_options: PoolOptions, names: tuple[str, ...]) -> None:
     if invalid := [name for name in names if not NAME_PATTERN.fullmatch(name)]:
         raise click.UsageError(f"{invalid[0]!r} is not a server name: separate names with spaces")
     with pool_options.create_client() as client:
-        seen = client.pool()
-        if names and seen.leader_priority is UNSET:
-            raise InvalidRequest(
-                f"cannot change the leader priority yet: {seen.server} runs licraft "
-                f"{seen.version}, so first upgrade all servers",
-                "invalid_request",
-            )
         if names:
             answer = client.set_leader_priority(names)
-        elif seen.leader_priority is UNSET:  # Earlier releases list the servers by priority.
-            listed = [server.name for server in seen.servers if not server.witness]
-            answer = PriorityAnswer(listed, seen.applied_index)
         else:
-            answer = PriorityAnswer(seen.leader_priority, seen.applied_index)
+            seen = client.pool()
+            answer = PriorityAnswer(seen.leader_priority or [], seen.applied_index)
     text = f"leader priority: {', '.join(answer.leader_priority) or 'none yet'}"
     pool_options.print_result(answer, sanitize_for_terminal(text))
     if names:
