@@ -51,15 +51,13 @@ def test_a_long_list_is_read_in_pages(pool, tmp_path):
     assert checkout_list_queries(pool) == ["limit=9999", "limit=9999&server=alpha&from=17.5"]
 
 
-def test_release_without_pagination_is_queried_by_server_and_feature(pool, tmp_path):
-    refusal = Reply(400, {"status": 400, "code": "invalid_request", "detail": "unknown: limit"})
-    result = check(pool, tmp_path, refusal, CUT, CUT, listing(HOLDER, BOB))
+def test_a_list_without_a_next_page_is_queried_by_server_and_feature(pool, tmp_path):
+    result = check(pool, tmp_path, CUT, CUT, listing(HOLDER, BOB))
     assert result.exit_code == 0, result.output
     assert "deny cad for bob  bob" in result.stdout
     assert "preview is incomplete" not in result.stderr
     assert checkout_list_queries(pool) == [
         "limit=9999",
-        "",
         "server=alpha",
         "feature=cad&server=alpha",
     ]

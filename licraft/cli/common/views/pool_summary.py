@@ -17,8 +17,11 @@ NO_LIMIT = "no limit"
 
 
 def count_waiting_requests(feature: FeatureView) -> int:
-    """Return the number of requests that are waiting for a feature in the whole pool."""
-    return feature.pool_waiting or 0
+    """Return the number of requests that are waiting for a feature in the whole pool.
+
+    A product that has no seats of its own has only `waiting`.
+    """
+    return feature.waiting if feature.pool_waiting is None else feature.pool_waiting
 
 
 def count_blocked_requests(feature: FeatureView) -> int:

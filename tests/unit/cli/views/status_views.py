@@ -24,4 +24,5 @@ def seats(name: str, in_use: int, *, waiting: int = 0, elsewhere: int = 0) -> Fe
     borrows = [OpenBorrow("b", "beta", "request", elsewhere, elsewhere, None, [])]
     borrowing = BorrowingView(True, 1, borrows if elsewhere else [])
     parts = (None, 100, 100, 0, in_use, 0, waiting, 0, None, None, "valid", borrowing, {})
-    return FeatureView(name, *parts)
+    wanted = waiting + elsewhere
+    return FeatureView(name, *parts, pool_waiting=waiting + bool(elsewhere), wanted=wanted)

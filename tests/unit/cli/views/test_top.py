@@ -25,7 +25,7 @@ def feature(name: str, in_use: int, waiting: int = 0) -> FeatureView:
     """A feature of ten seats."""
     borrowing = BorrowingView(True, 0)
     parts = (None, 10, 10, 0, in_use, 0, waiting, 0, None, None, "valid", borrowing, {})
-    return FeatureView(name, *parts)
+    return FeatureView(name, *parts, pool_waiting=waiting, wanted=waiting)
 
 
 def holder(user: str, id: str) -> AuthorizationView:
