@@ -4,7 +4,8 @@ imagePullSecrets: [{name: registry}]
 replicas: 5
 pool: "2027"
 bootstrap: {allowedAt: 2027-01-31T12:00:00+01:00, delay: false}
-existingSecrets: {credentials: own-credentials, peerTls: own-certificate}
+https: true
+existingSecrets: {credentials: own-credentials, peerTls: own-certificate, apiTls: own-https}
 config:
   ttl: 2m
   drift: 0.02

@@ -7,12 +7,13 @@ import os
 import re
 import signal
 import socket
+import ssl
 import subprocess
 import threading
 import time
 from contextlib import ExitStack, closing, suppress
 from datetime import UTC, datetime
-from http.client import HTTPConnection, HTTPException
+from http.client import HTTPConnection, HTTPException, HTTPSConnection
 from pathlib import Path
 
 from kubernetes.containers import Container, Image, Network
@@ -196,7 +197,12 @@ class Pod:
 
     def get(self, port, path, headers=None, timeout_s=30):
         """Send a request to the pod. Return the status and body, or 0 if it does not respond."""
-        connection = HTTPConnection(self.address, self.port(port), timeout=timeout_s)
+        address = self.address, self.port(port)
+        if self._spec["readinessProbe"]["httpGet"].get("scheme") == "HTTPS":
+            unverified = ssl._create_unverified_context()  # As kubelet does.
+            connection = HTTPSConnection(*address, timeout=timeout_s, context=unverified)
+        else:
+            connection = HTTPConnection(*address, timeout=timeout_s)
         try:
             with self._node.control_plane.network.entered(), closing(connection):
                 connection.request("GET", path, headers=headers or {})

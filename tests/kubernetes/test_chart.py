@@ -3,21 +3,27 @@
 import json
 import re
 import subprocess
+from base64 import b64decode
 from pathlib import Path
 
 import pytest
 import yaml
+from cryptography import x509
 
 from kubernetes.containers import ROOT
 from licraft import __version__
 from licraft.config.loading import parse_settings
+from licraft.system.certificate_names import read_certificate_names
 
 pytestmark = pytest.mark.gate
 
 CHART = ROOT / "packaging/helm/licraft"
 ALL_OPTIONS = f"--values={ROOT}/tests/kubernetes/all-options.yaml"
 VENDOR_KEY = "--set=vendorKey=-----BEGIN PUBLIC KEY-----\nAAAA\n-----END PUBLIC KEY-----"
-OWN_SECRETS = "--set=existingSecrets.credentials=a,existingSecrets.peerTls=b"
+OWN_SECRETS = (
+    "--set=https=true,existingSecrets.credentials=a,existingSecrets.peerTls=b,"
+    "existingSecrets.apiTls=c"
+)
 
 
 def helm(*arguments):
@@ -44,7 +50,7 @@ def test_chart_passes_lint_and_has_the_version_of_licraft():
 
 
 def test_further_settings_are_merged_into_a_valid_configuration(full):
-    server = {"name": "a", "api": "http://a:7700", "peer": "a:7800"}
+    server = {"name": "a", "api": "https://a:7700", "peer": "a:7800"}
     text = full["ConfigMap"]["data"]["node.yaml"] + f"server: a\nservers: [{json.dumps(server)}]"
     settings = parse_settings(text, source="", directory=Path(), environ={"LICRAFT_DATA_DIR": "/a"})
     assert (settings.pool, settings.ttl_s) == ("2027", 120)
@@ -94,6 +100,8 @@ def test_service_monitor_scrapes_the_headless_service_with_the_client_token(full
     assert endpoint["port"] in [port["name"] for port in headless["spec"]["ports"]]
     credentials = endpoint["authorization"]["credentials"]
     assert credentials == {"name": "own-credentials", "key": "client.token"}
+    assert endpoint["scheme"] == "https"
+    assert endpoint["tlsConfig"]["ca"] == {"secret": {"name": "own-https", "key": "ca.crt"}}
 
 
 def test_rendering_with_existing_secrets_is_repeatable(full):
@@ -103,7 +111,26 @@ def test_rendering_with_existing_secrets_is_repeatable(full):
 
 def test_public_url_defaults_to_the_client_service():
     config = yaml.safe_load(render(OWN_SECRETS)["ConfigMap"]["data"]["node.yaml"])
-    assert config["public_url"] == "http://acme-licraft.licenses.svc.cluster.local:7700"
+    assert config["public_url"] == "https://acme-licraft.licenses.svc.cluster.local:7700"
+
+
+@pytest.mark.parametrize("choice", ["https=false", "publicUrl=http://10.0.0.5:7700"])
+def test_plain_http_needs_a_choice(choice):
+    manifests = render(f"--set={choice}")
+    config = yaml.safe_load(manifests["ConfigMap"]["data"]["node.yaml"])
+    assert (config["public_url"].partition(":")[0], "tls" in config["api"]) == ("http", False)
+    assert "api-tls" not in json.dumps(manifests["StatefulSet"])
+
+
+@pytest.mark.parametrize("host", ["licenses.example.com", "10.0.0.5", "[fd00::5]"])
+def test_generated_certificate_covers_the_service_the_pods_and_the_public_url(host):
+    options = f"--set=https=true,publicUrl=https://{host}:7700", "-s=templates/secrets.yaml"
+    secrets = yaml.safe_load_all(helm("template", "acme", CHART, VENDOR_KEY, *options).stdout)
+    (data,) = (each["data"] for each in secrets if each["metadata"]["name"].endswith("api-tls"))
+    names = read_certificate_names(x509.load_pem_x509_certificate(b64decode(data["tls.crt"])))
+    domain = "licenses.svc.cluster.local"
+    inside = f"acme-licraft.{domain}", f"acme-licraft-8.acme-licraft-headless.{domain}"
+    assert all(map(names.matches_host, (*inside, "127.0.0.1", host.strip("[]"))))
 
 
 def test_client_service_can_preserve_and_restrict_client_addresses():
@@ -167,7 +194,10 @@ def test_documented_route_sends_the_public_url_to_the_client_service(tmp_path):
         ("httpRoute.enabled=true", "needs httpRoute.parentRefs and publicUrl"),
         ("service.externalTrafficPolicy=Local", "needs service.type NodePort or LoadBalancer"),
         ("config.join=true", "config.join cannot be set"),
-        ("config.api.tls.cert=a", "terminate TLS at the ingress"),
+        ("config.api.tls.cert=a", "existingSecrets.apiTls"),
+        ("https=null", "needs the value `https`"),
+        ("publicUrl=http://10.0.0.5:7700", "write https:// in publicUrl"),
+        ("ingress.enabled=true,ingress.host=a", "ingress.tlsSecret is missing"),
     ],
 )
 def test_bad_value_is_explained(values, error):

@@ -5,6 +5,7 @@ from datetime import UTC, datetime
 
 import msgspec
 import pytest
+import yaml
 
 from kubernetes.administrator import CHART, administer
 from kubernetes.containers import ROOT
@@ -128,10 +129,12 @@ APPLY = "kubectl apply --namespace validation --validate=strict --warnings-as-er
 
 def test_api_server_accepts_every_manifest_under_the_restricted_standard(control_plane, helm):
     options = f"--values {ALL_OPTIONS} --set serviceMonitor.enabled=false"
-    for manifests in (helm("template plain"), helm("template full", options)):
+    for manifests in (helm("template plain --set https=true"), helm("template full", options)):
         control_plane.run(f"{APPLY} --dry-run=server", stdin=manifests)
     # Both checks are in effect.
-    unsafe = helm("template plain", "--set securityContext.allowPrivilegeEscalation=true")
+    unsafe = helm(
+        "template plain", "--set https=true,securityContext.allowPrivilegeEscalation=true"
+    )
     assert "restricted" in control_plane.run(f"{APPLY} --dry-run=server", stdin=unsafe, status=1)
     misspelled = manifests.replace("minReadySeconds", "minReadySecs")
     printed = control_plane.run(f"{APPLY} --dry-run=server", stdin=misspelled, status=1)
@@ -139,11 +142,11 @@ def test_api_server_accepts_every_manifest_under_the_restricted_standard(control
 
 
 def test_rendering_without_a_cluster_cannot_replace_generated_secrets(control_plane, helm):
-    only_secrets = "--show-only templates/secrets.yaml"
+    only_secrets = "--set https=true --show-only templates/secrets.yaml"
     control_plane.run(APPLY, stdin=(first := helm("template gitops", only_secrets)))
     assert "helm.sh/hook" not in first  # Argo CD deletes and recreates hooks.
     printed = control_plane.run(APPLY, stdin=helm("template gitops", only_secrets), status=1)
-    assert printed.count("field is immutable") == 2
+    assert printed.count("field is immutable") == 3
 
 
 @pytest.fixture(scope="module")
@@ -183,6 +186,27 @@ def test_later_revisions_neither_renew_the_bootstrap_permission_nor_revert_secre
     assert read_bootstrap() == installed
     for secret, key in rotated.items():
         assert read_data(f"secret/guarded-licraft-{secret}")[key] == "bmV3"
+
+
+def test_pool_keeps_its_protocol_and_only_a_new_one_defaults_to_https(control_plane, helm, kubectl):
+    def uses_https(release):
+        get = f"{kubectl} get configmap/{release}-licraft -o jsonpath={{.data}}"
+        return "tls" in yaml.safe_load(json.loads(control_plane.run(get))["node.yaml"])["api"]
+
+    assert uses_https("guarded")
+    ingress = "--no-hooks --set ingress.enabled=true,ingress.host=a,ingress.tlsSecret=a"
+    assert "then set https=true" in helm("upgrade guarded", ingress, status=1)
+    moved = "--no-hooks --set publicUrl=https://10.0.0.5"
+    assert "not valid for 10.0.0.5" in helm("upgrade guarded", moved, status=1)
+
+    released = f"git -C {ROOT} archive db725024:packaging/helm | tar -xf -"
+    install = "helm install old ./licraft --set-file vendorKey=vendor/vendor.pub"
+    control_plane.run(f"{released} && {install} --namespace validation")
+    helm("upgrade old", f"--reuse-values {ingress}")
+    assert not uses_https("old")
+    control_plane.run("helm uninstall old --namespace validation")
+    helm("install old")
+    assert not uses_https("old")
 
 
 def test_installed_release_rejects_a_new_pool_name_and_a_bare_scale_down(

@@ -1,5 +1,7 @@
 """Procedures with the Helm chart that take too long for the gate."""
 
+import json
+
 import pytest
 
 from kubernetes.administrator import CHART, administer
@@ -41,6 +43,16 @@ def test_pool_that_lost_most_volumes_is_restored_from_the_survivor(admin):
     assert admin.pool()["instances"][-1] not in instances
     assert waiting.items() <= admin.server_pods().items()
     assert not admin.page
+
+
+def test_pool_switches_between_http_and_https(admin):
+    admin.follow("licraft status")
+    instances = admin.pool()["instances"]
+    for scheme in ("http", "https"):
+        admin.upgrade(f"--wait --set https={json.dumps(scheme == 'https')}")
+        admin.wait_until_healthy(3)
+        assert {each["url"].partition(":")[0] for each in admin.pool()["servers"]} == {scheme}
+    assert (admin.pool()["instances"], admin.generations()) == (instances, {0: 1, 1: 1, 2: 1})
 
 
 def test_single_server_grows_to_three_and_is_rolled_back(admin):

@@ -26,6 +26,13 @@ _domain_option = click.option(
     required=True,
     help="The fully qualified DNS name of the StatefulSet's headless service.",
 )
+_ca_option = click.option(
+    "--ca",
+    type=_FILE,
+    envvar="LICRAFT_CA",
+    show_envvar=True,
+    help="The CA certificates (PEM) with which to verify pods that use HTTPS.",
+)
 
 
 @click.group()
@@ -36,6 +43,7 @@ def kubernetes() -> None:
 @kubernetes.command("run")
 @click.option("--pod", metavar="NAME", required=True, help="This pod's name, such as licraft-0.")
 @_domain_option
+@_ca_option
 @click.option(
     "--config",
     type=_FILE,
@@ -56,7 +64,13 @@ def kubernetes() -> None:
 )
 @click.pass_context
 def run_pod(
-    context: click.Context, pod: str, domain: str, config: Path, desired: Path, write_config: Path
+    context: click.Context,
+    pod: str,
+    domain: str,
+    ca: Path | None,
+    config: Path,
+    desired: Path,
+    write_config: Path,
 ) -> None:
     """Run the license server of a StatefulSet's pod.
 
@@ -74,7 +88,7 @@ def run_pod(
     from licraft.cli.run import run, start_logging
     from licraft.provisioning.formed_marker import format_marker_name
 
-    pods = StatefulSet(pod.rpartition("-")[0], domain)
+    pods = StatefulSet(pod.rpartition("-")[0], domain, ca=ca)
     if (ordinal := pods.ordinal(pod)) is None:
         raise click.BadParameter("expected a name such as licraft-0", param_hint="--pod")
     # A container's first process ignores signals for which it has no handler.
@@ -91,6 +105,7 @@ def run_pod(
 @kubernetes.command("scale-down")
 @click.option("--statefulset", metavar="NAME", required=True, help="The StatefulSet's name.")
 @_domain_option
+@_ca_option
 @click.option(
     "--replicas",
     type=CountParam(1, MAX_SERVERS),
@@ -115,6 +130,7 @@ def run_pod(
 def scale_down(
     statefulset: str,
     domain: str,
+    ca: Path | None,
     replicas: int,
     installed: Path,
     token_file: Path,
@@ -135,8 +151,9 @@ def scale_down(
         return read_token(token_file) if token_file.exists() else ""
 
     signal.signal(signal.SIGTERM, signal.default_int_handler)
-    pods = StatefulSet(statefulset, domain)
-    previous = read_desired_pool(installed).replicas if installed.exists() else 0
+    before = read_desired_pool(installed) if installed.exists() else None
+    pods = StatefulSet(statefulset, domain, bool(before and before.https), ca)
+    previous = before.replicas if before else 0
     if not ScaleDown(pods, replicas, previous, read_token_if_present).run(timeout_s):
         print_message(
             f"the pool was not ready for replicas={replicas} within {timeout_s:g} s: fix the "

@@ -36,6 +36,8 @@ class DesiredPool(Struct, frozen=True):
 
     replicas: Annotated[int, Meta(ge=1, le=MAX_SERVERS)]
     bootstrap: Bootstrap
+    https: bool = False
+    """For the hook, which must reach the installed pods even if an upgrade changes this value."""
 
 
 def read_desired_pool(path: Path) -> DesiredPool:

@@ -5,22 +5,27 @@ distinguish a pod without data from a pod that they cannot reach.
 """
 
 import socket
+import ssl
 from collections.abc import Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass
 from http import HTTPStatus
 from http.client import HTTPConnection, HTTPException
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
 from socketserver import TCPServer
 from threading import Thread
 from typing import Literal
 
 import msgspec
 
-from licraft.config.settings import MAX_SERVERS
+from licraft.config.settings import MAX_SERVERS, TlsSettings
 from licraft.schema.pool import PoolView
 from licraft.schema.problems import PROBLEM_TYPE
+from licraft.system.certificates import load_certificate_and_key
+from licraft.util.outgoing_tls import create_outgoing_context
+from licraft.util.text_input import read_pem
 
 API_PORT = 7700
 PEER_PORT = 7800
@@ -41,6 +46,16 @@ class StatefulSet:
 
     name: str
     domain: str
+    https: bool = False
+    ca: Path | None = None
+    """The CA certificates for HTTPS, instead of the system's."""
+
+    def create_tls_context(self) -> ssl.SSLContext | None:
+        """Return a context with the current CA certificates, if the pods use HTTPS."""
+        if not self.https:
+            return None
+        pem = read_pem(self.ca) if self.ca else None
+        return create_outgoing_context(pem, system_cas=pem is None)
 
     def pod_name(self, ordinal: int) -> str:
         """Return the name of the pod with this ordinal, which counts from 0."""
@@ -57,7 +72,7 @@ class StatefulSet:
 
     def api_url(self, ordinal: int) -> str:
         """Return the URL of a pod's HTTP API."""
-        return f"http://{self.host(ordinal)}:{API_PORT}"
+        return f"http{'s' * self.https}://{self.host(ordinal)}:{API_PORT}"
 
     def peer_address(self, ordinal: int) -> str:
         """Return the address at which the other servers reach a pod."""
@@ -137,6 +152,9 @@ def query_pod(pods: StatefulSet, ordinal: int, token: str) -> PodStatus:
     try:
         # With the trailing dot, a missing name is not looked up in the search domains as well.
         with closing(HTTPConnection(f"{host}.", API_PORT, timeout=_TIMEOUT_S)) as connection:
+            if context := pods.create_tls_context():
+                connection.connect()
+                connection.sock = context.wrap_socket(connection.sock, server_hostname=host)
             connection.request("GET", "/v1/pool", headers={"Authorization": f"Bearer {token}"})
             response = connection.getresponse()
             body = response.read()
@@ -160,11 +178,18 @@ def query_pod(pods: StatefulSet, ordinal: int, token: str) -> PodStatus:
 class WaitingResponder(ThreadingHTTPServer):
     """Responds on the API port until the license server starts: alive, but not ready."""
 
-    def __init__(self, report: WaitingPod) -> None:
+    def __init__(self, report: WaitingPod, tls: TlsSettings | None = None) -> None:
         self.report = report
         self._dual_stack = socket.has_dualstack_ipv6()
         self.address_family = socket.AF_INET6 if self._dual_stack else socket.AF_INET
         super().__init__(("", API_PORT), _WaitingHandler)
+        if tls:
+            context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+            load_certificate_and_key(context, "api.tls", tls.cert, tls.key)
+            # Each connection's own thread does the handshake, so that a slow one blocks no probe.
+            self.socket = context.wrap_socket(
+                self.socket, server_side=True, do_handshake_on_connect=False
+            )
 
     def server_bind(self) -> None:
         """Listen on IPv4 and IPv6, without the base class's reverse DNS lookup."""
@@ -186,6 +211,10 @@ class WaitingResponder(ThreadingHTTPServer):
 class _WaitingHandler(BaseHTTPRequestHandler):
     server: WaitingResponder
     timeout = _TIMEOUT_S
+
+    def handle(self) -> None:
+        with suppress(OSError):  # The client has gone, or has failed the TLS handshake.
+            super().handle()
 
     def do_GET(self) -> None:
         is_liveness_probe = self.path == "/healthz"

@@ -188,4 +188,5 @@ class ScaleDown:
                 print_message(f"{name} could not be undrained: {error}")
 
     def _create_client(self) -> Client:
-        return Client([self._pods.api_url(n) for n in range(self._replicas)], self._read_token())
+        urls = [self._pods.api_url(n) for n in range(self._replicas)]
+        return Client(urls, self._read_token(), verify=self._pods.create_tls_context())

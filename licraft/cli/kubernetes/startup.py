@@ -5,6 +5,7 @@ import logging
 import os
 import signal
 import time
+from dataclasses import replace
 from datetime import UTC, datetime
 from pathlib import Path
 from threading import Thread
@@ -41,12 +42,13 @@ class PodStartup:
 
     def __init__(self, pods: StatefulSet, ordinal: int, config: Path, desired: Path) -> None:
         """Read and check the configuration, so that a pod that cannot start changes no pool."""
-        self._pods = pods
+        self._shared_keys = _read_shared_keys(config)
+        api = self._shared_keys.get("api")
+        self._pods = replace(pods, https=isinstance(api, dict) and bool(api.get("tls")))
         self._ordinal = ordinal
         self._name = pods.pod_name(ordinal)
         self._config = config
         self._desired = desired
-        self._shared_keys = _read_shared_keys(config)
         # Two servers, because some checks do not apply to a pool of one.
         self.settings = self._parse(self._render(FirstStart([ordinal, ordinal + 1], join=False)))
         check_startup_files(self.settings.model_copy(update={"ldap": None}))
@@ -62,7 +64,8 @@ class PodStartup:
 
     def wait_until_startable(self) -> str:
         """Wait until the server may start, and return the text of its configuration file."""
-        responder = WaitingResponder(self._build_report(read_desired_pool(self._desired)))
+        report = self._build_report(read_desired_pool(self._desired))
+        responder = WaitingResponder(report, self.settings.api.tls)
         try:
             with responder.serving():
                 while True:
@@ -178,7 +181,7 @@ class PodStartup:
     def _create_client(self, planner: StartupPlanner) -> Client:
         serving = [other for other in planner.others if other.view and other.view.leader]
         urls = [self._pods.api_url(other.ordinal) for other in serving]
-        return Client(urls, read_token(self._token_file))
+        return Client(urls, read_token(self._token_file), verify=self._pods.create_tls_context())
 
     def _build_report(self, desired: DesiredPool, reason: str = "") -> WaitingPod:
         host = self._pods.host(self._ordinal)

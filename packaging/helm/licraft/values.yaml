@@ -26,8 +26,13 @@ bootstrap:
 vendorKey: ""
 license: ""
 
-# Your own Secrets, instead of those that the chart creates. Set `credentials` and `peerTls` if you
-# use `helm template` or Argo CD, which cannot keep generated values.
+# Whether the servers use HTTPS. With `false`, anyone on the cluster's network can read the access
+# tokens. Default: what the installed pool uses, or else true, unless publicUrl begins with http://.
+# `helm template` and Argo CD cannot see the installed pool, so they need this value.
+https: null
+
+# Your own Secrets, instead of those that the chart creates. Set all but `license` if you use
+# `helm template` or Argo CD, which cannot keep generated values.
 existingSecrets:
   # Keys: vendor.pub and, optionally, pool.lic.
   license: ""
@@ -35,6 +40,8 @@ existingSecrets:
   credentials: ""
   # Keys: ca.crt, tls.crt and tls.key, as cert-manager writes them.
   peerTls: ""
+  # The same keys, for HTTPS.
+  apiTls: ""
 
 # Further keys for the servers' configuration file (docs/reference/configuration.rst), such as `ttl`
 # or `notify`. Use absolute paths, and mount the files with extraVolumes and extraVolumeMounts.
@@ -67,7 +74,7 @@ ingress:
   className: ""
   host: ""
   path: /
-  # The Secret with the TLS certificate for `host`. Without it, the public URL uses plain HTTP.
+  # The Secret with the TLS certificate for `host`. It is optional only with `https: false`.
   tlsSecret: ""
   annotations: {}
 

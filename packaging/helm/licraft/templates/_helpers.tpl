@@ -17,6 +17,43 @@
 {{ include "licraft.headlessService" . }}.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
 {{- end }}
 
+{{- define "licraft.serviceHost" -}}
+{{ include "licraft.fullname" . }}.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
+{{- end }}
+
+{{/*
+"true" if the servers use HTTPS, or nothing. An existing pool keeps its protocol, because its clients
+depend on it. After `helm uninstall`, only the generated Secrets show which one that was.
+*/}}
+{{- define "licraft.https" -}}
+{{- $installed := lookup "v1" "ConfigMap" .Release.Namespace (include "licraft.fullname" .) -}}
+{{- $own := .Values.existingSecrets -}}
+{{- $https := true -}}
+{{- if kindIs "bool" .Values.https -}}
+  {{- $https = .Values.https -}}
+{{- else if $installed -}}
+  {{- $https = dig "data" "desired.json" "{}" $installed | fromJson | dig "https" false -}}
+{{- else if hasPrefix "http://" .Values.publicUrl -}}
+  {{- $https = false -}}
+{{- else if not (include "licraft.hasCluster" .) -}}
+  {{- fail "without access to the cluster, the chart needs the value `https`: true for a new pool, or false to keep a pool on plain HTTP" -}}
+{{- else if and (not $own.credentials) (not $own.apiTls) (lookup "v1" "Secret" .Release.Namespace (include "licraft.credentialsSecret" .)) -}}
+  {{- $https = lookup "v1" "Secret" .Release.Namespace (include "licraft.apiTlsSecret" .) -}}
+{{- end -}}
+{{- if $https }}true{{ end -}}
+{{- end }}
+
+{{- define "licraft.scheme" -}}
+{{ if include "licraft.https" . }}https{{ else }}http{{ end }}
+{{- end }}
+
+{{/* The host in publicUrl, if clients reach the servers there without an ingress or a gateway. */}}
+{{- define "licraft.directHost" -}}
+{{- if not (or .Values.ingress.enabled (.Values.httpRoute).enabled) -}}
+{{ regexReplaceAll ":[0-9]+$" (urlParse .Values.publicUrl).host "" | trimAll "[]" | lower }}
+{{- end -}}
+{{- end }}
+
 {{- define "licraft.publicUrl" -}}
 {{- $ingress := .Values.ingress -}}
 {{- if .Values.publicUrl -}}
@@ -24,7 +61,7 @@
 {{- else if $ingress.enabled -}}
 {{ ternary "http" "https" (empty $ingress.tlsSecret) }}://{{ $ingress.host }}{{ trimSuffix "/" $ingress.path }}
 {{- else -}}
-http://{{ include "licraft.fullname" . }}.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}:{{ .Values.service.port }}
+{{ include "licraft.scheme" . }}://{{ include "licraft.serviceHost" . }}:{{ .Values.service.port }}
 {{- end -}}
 {{- end }}
 
@@ -38,6 +75,10 @@ http://{{ include "licraft.fullname" . }}.{{ .Release.Namespace }}.svc.{{ .Value
 
 {{- define "licraft.peerTlsSecret" -}}
 {{ .Values.existingSecrets.peerTls | default (printf "%s-peer-tls" (include "licraft.fullname" .)) }}
+{{- end }}
+
+{{- define "licraft.apiTlsSecret" -}}
+{{ .Values.existingSecrets.apiTls | default (printf "%s-api-tls" (include "licraft.fullname" .)) }}
 {{- end }}
 
 {{/* Empty with `helm template` and Argo CD, where `lookup` returns nothing even for a list. */}}
@@ -134,5 +175,8 @@ this text does not depend on `replicas`.
   "pool_secret" "/etc/licraft/credentials/pool.secret"
   "vendor_keys" (prepend ($config.vendor_keys | default list) "/etc/licraft/license/vendor.pub")
 -}}
+{{- if include "licraft.https" . -}}
+{{- $_ := set $own.api "tls" (dict "cert" "/etc/licraft/api-tls/tls.crt" "key" "/etc/licraft/api-tls/tls.key") -}}
+{{- end -}}
 {{- toYaml (mergeOverwrite $config $own) -}}
 {{- end }}

@@ -39,7 +39,10 @@ spec:
             - --installed=/etc/licraft/config/desired.json
             - --token-file=/etc/licraft/credentials/admin.token
             - --timeout={{ int .Values.scaleDown.timeoutSeconds }}
+          env:
+            - {name: LICRAFT_CA, value: /etc/licraft/api-tls/ca.crt}
           volumeMounts:
+            - {name: api-tls, mountPath: /etc/licraft/api-tls, readOnly: true}
             - {name: credentials, mountPath: /etc/licraft/credentials, readOnly: true}
             - {name: config, mountPath: /etc/licraft/config, readOnly: true}
       volumes:
@@ -47,6 +50,12 @@ spec:
         # runs the hook as it was rendered for the old revision.
         - name: config
           configMap: {name: {{ include "licraft.fullname" . }}, optional: true}
+        # Whether the running pods use HTTPS is also in that ConfigMap.
+        - name: api-tls
+          secret:
+            secretName: {{ include "licraft.apiTlsSecret" . | quote }}
+            items: [{key: ca.crt, path: ca.crt}]
+            optional: true
         - name: credentials
           secret:
             secretName: {{ include "licraft.credentialsSecret" . | quote }}

@@ -50,6 +50,36 @@ data:
   tls.key: {{ $certificate.Key | b64enc }}
 {{- end }}
 
+{{- if and (include "licraft.https" .) (not .Values.existingSecrets.apiTls) }}
+{{- $name = include "licraft.apiTlsSecret" . }}
+{{- $host := include "licraft.directHost" . }}
+{{- $service := include "licraft.fullname" . }}
+{{- $short := printf "%s.%s" $service .Release.Namespace }}
+{{- $hosts := list (include "licraft.serviceHost" .) $service $short (printf "%s.svc" $short) (printf "*.%s" (include "licraft.podDomain" .)) "localhost" "127.0.0.1" $host | compact | uniq }}
+{{- with lookup "v1" "Secret" .Release.Namespace $name }}
+  {{- if and $host .data.hosts (not (has $host (b64dec .data.hosts | splitList " "))) }}
+    {{- fail (printf "the HTTPS certificate is not valid for %s: set existingSecrets.apiTls, or delete the Secret %s, repeat this command, and give all clients its new ca.crt" $host $name) }}
+  {{- end }}
+{{- else }}
+---
+{{ include "licraft.generatedSecret" (dict "root" . "name" $name) }}
+type: kubernetes.io/tls
+data:
+  {{- $addresses := list }}
+  {{- $names := list }}
+  {{- range $hosts }}
+    {{- if regexMatch "^[0-9.]+$|:" . }}{{ $addresses = append $addresses . }}{{ else }}{{ $names = append $names . }}{{ end }}
+  {{- end }}
+  {{- $ca := genCA (printf "%s HTTPS CA" $service) 3653 }}
+  {{- $certificate := genSignedCert $service $addresses $names 3653 $ca }}
+  ca.crt: {{ $ca.Cert | b64enc }}
+  {{- /* With the CA in the chain, the servers can put it into connection files. */}}
+  tls.crt: {{ print $certificate.Cert $ca.Cert | b64enc }}
+  tls.key: {{ $certificate.Key | b64enc }}
+  hosts: {{ join " " $hosts | b64enc }}
+{{- end }}
+{{- end }}
+
 {{- if not .Values.existingSecrets.license }}
 ---
 apiVersion: v1

@@ -13,6 +13,12 @@ spec:
   endpoints:
     - port: http
       path: /metrics
+      {{- if include "licraft.https" . }}
+      scheme: https
+      tlsConfig:
+        ca: {secret: {name: {{ include "licraft.apiTlsSecret" . | quote }}, key: ca.crt}}
+        serverName: {{ include "licraft.serviceHost" . }}
+      {{- end }}
       interval: {{ .Values.serviceMonitor.interval }}
       authorization:
         credentials: {name: {{ include "licraft.credentialsSecret" . | quote }}, key: client.token}

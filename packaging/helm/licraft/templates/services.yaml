@@ -19,6 +19,9 @@ spec:
     - name: http
       port: {{ .Values.service.port }}
       targetPort: http
+      {{- if include "licraft.https" . }}
+      appProtocol: https
+      {{- end }}
       {{- with .Values.service.nodePort }}
       nodePort: {{ . }}
       {{- end }}

@@ -1,3 +1,5 @@
+{{- $https := include "licraft.https" . }}
+{{- $scheme := include "licraft.scheme" . | upper }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -44,6 +46,11 @@ spec:
             # The image sets these two variables, which take precedence over the configuration.
             - {name: LICRAFT_DATA_DIR, value: /var/lib/licraft/data}
             - {name: LICRAFT_LICENSE_FILE, value: /etc/licraft/license/pool.lic}
+            {{- if $https }}
+            - {name: LICRAFT_CA, value: /etc/licraft/api-tls/ca.crt}
+            # For the commands that `kubectl exec` runs.
+            - {name: LICRAFT_SERVERS, value: "https://127.0.0.1:7700"}
+            {{- end }}
             {{- with .Values.extraEnv }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
@@ -52,16 +59,16 @@ spec:
             - {name: peer, containerPort: 7800}
           # /healthz does not depend on a quorum: a restart would not help a pod that has none.
           startupProbe:
-            httpGet: {path: /healthz, port: http}
+            httpGet: {path: /healthz, port: http, scheme: {{ $scheme }}}
             periodSeconds: 1
             failureThreshold: 300
           livenessProbe:
-            httpGet: {path: /healthz, port: http}
+            httpGet: {path: /healthz, port: http, scheme: {{ $scheme }}}
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
           readinessProbe:
-            httpGet: {path: /readyz, port: http}
+            httpGet: {path: /readyz, port: http, scheme: {{ $scheme }}}
             periodSeconds: 2
             timeoutSeconds: 2
             failureThreshold: 2
@@ -78,6 +85,9 @@ spec:
             - {name: license, mountPath: /etc/licraft/license, readOnly: true}
             - {name: credentials, mountPath: /etc/licraft/credentials, readOnly: true}
             - {name: peer-tls, mountPath: /etc/licraft/peer-tls, readOnly: true}
+            {{- if $https }}
+            - {name: api-tls, mountPath: /etc/licraft/api-tls, readOnly: true}
+            {{- end }}
             {{- with .Values.extraVolumeMounts }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
@@ -93,6 +103,10 @@ spec:
           secret: {secretName: {{ include "licraft.credentialsSecret" . | quote }}, defaultMode: 288}
         - name: peer-tls
           secret: {secretName: {{ include "licraft.peerTlsSecret" . | quote }}, defaultMode: 288}
+        {{- if $https }}
+        - name: api-tls
+          secret: {secretName: {{ include "licraft.apiTlsSecret" . | quote }}, defaultMode: 288}
+        {{- end }}
         {{- with .Values.extraVolumes }}
         {{- toYaml . | nindent 8 }}
         {{- end }}

@@ -21,6 +21,16 @@
   {{- fail "an enabled httpRoute needs httpRoute.parentRefs and publicUrl, such as https://licenses.example.com" }}
 {{- end }}
 
+{{- if include "licraft.https" . }}
+  {{- if and (or .Values.ingress.enabled (.Values.httpRoute).enabled) (not .Values.https) }}
+    {{- fail "an ingress or a gateway must be configured to reach the servers over HTTPS (docs/operate/kubernetes.rst): then set https=true. With https=false, access tokens cross the cluster's network unencrypted" }}
+  {{- else if and .Values.ingress.enabled (not (or .Values.ingress.tlsSecret .Values.publicUrl)) }}
+    {{- fail "ingress.tlsSecret is missing: without it, clients send their access tokens unencrypted. If TLS ends before the ingress, set publicUrl" }}
+  {{- else if and (include "licraft.directHost" .) (hasPrefix "http://" .Values.publicUrl) }}
+    {{- fail "the servers use HTTPS: write https:// in publicUrl, or set https=false" }}
+  {{- end }}
+{{- end }}
+
 {{- $outside := list "NodePort" "LoadBalancer" }}
 {{- $balanced := list "LoadBalancer" }}
 {{- range $key, $types := dict "externalTrafficPolicy" $outside "nodePort" $outside "loadBalancerClass" $balanced "loadBalancerSourceRanges" $balanced }}
@@ -50,7 +60,7 @@
     {{- fail (printf "config.%s cannot be set: %s" $key $advice) }}
   {{- end }}
 {{- end }}
-{{- range $key, $advice := dict "listen" "use the value `service.port`" "tls" "terminate TLS at the ingress" }}
+{{- range $key, $advice := dict "listen" "use the value `service.port`" "tls" "use the values `https` and `existingSecrets.apiTls`" }}
   {{- if hasKey ($config.api | default dict) $key }}
     {{- fail (printf "config.api.%s cannot be set: %s" $key $advice) }}
   {{- end }}
