@@ -68,6 +68,16 @@ def test_the_unit_of_a_package_gets_server_yaml_and_no_other_server_is_touched(t
         ),
         ("ssh alpha 'cd /etc/licraft; grep -l mine *'", "server.yaml.before-...\nserver.yaml.new"),
         ("echo \\# ours | tee -a pool/alpha.yaml | ssh alpha tee -a /etc/licraft/server.yaml",),
+        ("ssh alpha 'cd /etc/licraft; chmod 440 alpha.key; chmod 644 *.crt *.token; chmod o= .'",),
+        (
+            "licraft renew --dir pool",
+            "...\nlicraft: alpha: reset the permissions of /etc/licraft/admin.token and "
+            "/etc/licraft/client.token, ...\nalpha: updated ...; reloaded\n...",
+        ),
+        (
+            "ssh alpha 'cd /etc/licraft; stat -c %a . alpha.key alpha.crt admin.token'",
+            "2750\n440\n644\n640",
+        ),
         ("ssh alpha 'rm /etc/licraft/.installed-*'",),  # As if the files had been copied by hand.
         ("licraft token new client --dir pool", "...\nalpha: updated client.token; reloaded\n..."),
         ("ssh alpha 'echo \\# mine >> /etc/licraft/server.yaml'",),

@@ -17,7 +17,7 @@ from enum import Enum
 from pathlib import Path, PurePath, PurePosixPath
 from shlex import quote
 
-from licraft.cli.common.terminal.messages import print_message
+from licraft.cli.common.terminal.output import join_names, print_message
 from licraft.cli.deploy import installation, own_files
 from licraft.cli.deploy.installation import PROGRAM, Installation
 from licraft.cli.deploy.release import Release
@@ -51,7 +51,7 @@ _MAX_BYTES = 16 * 1024 * 1024
 _REMOTE_DIR = PurePosixPath(INSTALL_DIR.as_posix())
 _SYSTEMD_UNIT_DIR = PurePosixPath("/etc/systemd/system")
 _COMPOSE_DIR = installation.PREFIX
-_CONTAINER_GROUP = "7700"
+_CONTAINER_ACCOUNT = "7700"
 _PROGRAM_PATTERN = r"^ExecStart=[-@+!]*(\S+)"
 
 
@@ -147,12 +147,34 @@ CREATE_USER_COMMAND = (
     "id licraft >/dev/null 2>&1 || useradd --system --user-group --home-dir /var/lib/licraft"
     " --shell /usr/sbin/nologin licraft"
 )
-_CREATE_DIRECTORY_SCRIPT = """\
-mode=2750
-case $(stat -L -c %a "$directory" 2>/dev/null) in *1) mode=2751 ;; esac
-install -d -g "$group" -m $mode "$directory"
+_CREATE_DIRECTORY_SCRIPT = f"""\
+is_usable=$(find "$directory/" -maxdepth 0 ! -perm /o=w \\
+    \\( -perm /o=x -o -perm /g=x -group "$account" \\) 2>/dev/null || :)
+if [ -z "$is_usable" ] || [ ! -e "$record" ]; then
+    mode=2750
+    case $(stat -L -c %a "$directory" 2>/dev/null) in *1) mode=2751 ;; esac
+    install -d -g "$account" -m $mode "$directory"
+{OPEN_DIRECTORY_SCRIPT}fi
 """
-"""Never locks users out of a directory that `OPEN_DIRECTORY_SCRIPT` has opened before."""
+"""After a first deployment, the administrator's permissions stay unless they are unusable."""
+_PERMISSION_FUNCTION = """\
+set_permissions() {
+    is_usable=$(find -L "$1" -maxdepth 0 \\
+        ! -perm /o=rwx \\( -group "$account" -perm "-0$3" -o -user "$account" -perm "-$3"0 \\) \\
+        -o \\( -name '*.crt' -o -name '*.pub' \\) -perm /o=r ! -perm /o=wx 2>/dev/null || :)
+    if [ -n "$is_usable" ]; then
+        chown --reference="$1" "$2"
+        chmod --reference="$1" "$2"
+    else
+        [ ! -e "$1" ] || echo "licraft-reset $1"
+        chown "0:$account" "$2"
+        chmod "$4" "$2"
+    fi
+}
+"""
+"""`set_permissions OLD NEW NEEDED DEFAULT` gives the file NEW the owner and mode of the file OLD,
+unless they deny the server the NEEDED access (40 or 50), or reveal a secret.
+"""
 
 
 class InstalledTarget(DeployTarget):
@@ -322,16 +344,15 @@ class InstalledTarget(DeployTarget):
         file that they replace is kept under another name, unless an earlier deployment wrote it.
         """
         is_container = isinstance(self.service, Container)
-        group = _CONTAINER_GROUP if is_container else "licraft"
+        account = _CONTAINER_ACCOUNT if is_container else "licraft"
+        record = _REMOTE_DIR / own_files.format_record_name(self.server)
         lines = [] if is_container else [CREATE_USER_COMMAND]
         lines.append("umask 077")
-        lines += [f"directory={_REMOTE_DIR}", f"group={group}", _CREATE_DIRECTORY_SCRIPT]
-        lines.append(OPEN_DIRECTORY_SCRIPT)
+        lines += [f"directory={_REMOTE_DIR}", f"account={account}", f"record={quote(str(record))}"]
+        lines += [own_files.SHELL_FUNCTIONS, _PERMISSION_FUNCTION, _CREATE_DIRECTORY_SCRIPT]
         directories = {at.parent for at in self._files} - {_SYSTEMD_UNIT_DIR, _REMOTE_DIR}
-        lines += [f"install -d -g {group} -m 2750 {quote(str(at))}" for at in sorted(directories)]
-        record = _REMOTE_DIR / own_files.format_record_name(self.server)
+        lines += [f"install -d -g {account} -m 2750 {quote(str(at))}" for at in sorted(directories)]
         entries = (quote(own_files.format_record_line(*file)) for file in self._files.items())
-        lines += [own_files.SHELL_FUNCTIONS, f"record={quote(str(record))}"]
         lines.append(f"add_to_record {' '.join(entries)}")
         staged = {at: quote(f"{at}{TEMPORARY_SUFFIX}") for at in self._differing}
         moves = []
@@ -345,8 +366,8 @@ class InstalledTarget(DeployTarget):
             if at.parent == _SYSTEMD_UNIT_DIR:
                 lines.append(f"chmod 644 {aside}")
             else:
-                mode = 750 if at in self._executables else 640
-                lines += [f"chown 0:{group} {aside}", f"chmod {mode} {aside}"]
+                modes = "50 750" if at in self._executables else "40 640"
+                lines.append(f"set_permissions {path} {aside} {modes}")
         if moves:  # After a power failure, a renamed file could otherwise be empty.
             lines.append(f"sync {' '.join(staged.values())} || sync")
         if self.installation:  # First, so that the server keeps running if the switch fails.
@@ -363,6 +384,11 @@ class InstalledTarget(DeployTarget):
         output = self._shell.run("\n".join(lines))
         for kept in map(PurePosixPath, re.findall(r"^licraft-kept (.+)$", output, re.M)):
             print_message(f"{self.server.name}: {own_files.describe_kept_file(kept)}")
+        if reset := re.findall(r"^licraft-reset (.+)$", output, re.M):
+            print_message(
+                f"{self.server.name}: reset the permissions of {join_names(reset)}, so that the "
+                "server has access, and other users have none"
+            )
 
     def install_marker(self) -> None:
         """Record next to the configuration, where the server cannot write, that it has data."""

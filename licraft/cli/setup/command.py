@@ -351,7 +351,7 @@ def _set_up(layout: Layout, options: _Options) -> None:
     with installed_changes.keep_directory_mode(layout, remaining):
         # A server with an expired certificate could not be reached after it starts.
         with suppress(DeployError):
-            daily.renew_if_due(layout, remaining)
+            daily.renew_if_due(layout)
         with outbound.hide_proxy_variables():
             installer.install()
         recovery.restore_state(layout, options.ttl_s, now=options.now)

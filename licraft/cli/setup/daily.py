@@ -1,7 +1,7 @@
 """The daily job: backups with retention, and the renewal of certificates."""
 
 import os
-from contextlib import nullcontext, suppress
+from contextlib import suppress
 from datetime import UTC, datetime
 from pathlib import Path
 
@@ -18,13 +18,8 @@ from licraft.cli.deploy.deployment import Deployment
 from licraft.cli.deploy.managed_pool import ManagedPool
 from licraft.cli.pool.settings import set_pool
 from licraft.cli.renew import renew
-from licraft.cli.setup.installed_changes import (
-    adopt_edited_files,
-    is_installed,
-    keep_directory_mode,
-    keep_permissions,
-)
-from licraft.cli.setup.layout import SYSTEM_DATA_DIR, Layout, read_own_server, read_record
+from licraft.cli.setup.installed_changes import adopt_edited_files, is_installed
+from licraft.cli.setup.layout import SYSTEM_DATA_DIR, Layout, read_record
 from licraft.cli.setup.programs import capture_command, run_command
 from licraft.errors import LicraftError
 from licraft.provisioning.certificate_renewal import (
@@ -47,8 +42,7 @@ def run_daily_job(layout: Layout) -> None:
     try:
         if _is_renewal_due(layout.pool) or read_record(layout.pool).renewing:
             advice += adopt_edited_files(layout)  # A renewal deploys all files.
-            with keep_directory_mode(layout, []):
-                renew_if_due(layout, advice)
+            renew_if_due(layout)
     finally:
         for line in advice:
             print_message(line)
@@ -72,7 +66,7 @@ def expect_daily_backups(directory: Path, *, even_if_turned_off: bool) -> None:
         print_message(f"the alert for missed backups could not be turned on: {error}")
 
 
-def renew_if_due(layout: Layout, advice: list[str]) -> None:
+def renew_if_due(layout: Layout) -> None:
     """Renew the certificates of the pool's CA if one expires soon, or finish a renewal."""
     directory = layout.pool
     record = read_record(directory)
@@ -81,13 +75,11 @@ def renew_if_due(layout: Layout, advice: list[str]) -> None:
         return
     record.renewing = True
     record.save(directory)
-    keeps = is_installed(layout)
-    own = [record.server] if keeps else []  # Its usable edits have been adopted.
-    with keep_permissions(read_own_server(directory), advice) if keeps else nullcontext():
-        if is_due:
-            run_command(renew, "--dir", directory, *(f"--overwrite={name}" for name in own))
-        else:
-            Deployment(ManagedPool(directory, None), overwrite=own).run()
+    own = [record.server] if is_installed(layout) else []  # Its usable edits have been adopted.
+    if is_due:
+        run_command(renew, "--dir", directory, *(f"--overwrite={name}" for name in own))
+    else:
+        Deployment(ManagedPool(directory, None), overwrite=own).run()
     record.renewing = False
     record.save(directory)
 

@@ -13,10 +13,9 @@ from licraft.config.loading import load_settings
 from licraft.errors import LicraftError, SettingsError
 from licraft.provisioning.pool_directory import ROLES, ConfiguredServer, read_servers
 from licraft.util.atomic_files import write_atomically
-from licraft.util.portable.accounts import change_owner, find_account
+from licraft.util.portable.accounts import change_owner
 
 INSTALLED_CONFIG = SYSTEM_CONFIG_DIR / "server.yaml"
-_PUBLIC_SUFFIXES = (".crt", ".pub")
 
 
 def is_installed(layout: Layout) -> bool:
@@ -89,36 +88,6 @@ def _require_usable(installed: ConfiguredServer, own: ConfiguredServer) -> None:
 
 
 @contextmanager
-def keep_permissions(own: ConfiguredServer, advice: list[str]) -> Iterator[None]:
-    """Give the installed files their owners and modes back after the block has reset them.
-
-    Those that would lock the server out or reveal a secret stay reset, and are added to `advice`.
-    """
-    names = [path.relative_to(own.config.parent) for path in own.referenced_files().values()]
-    paths = {INSTALLED_CONFIG, *(SYSTEM_CONFIG_DIR / name for name in names)}
-    before = {path: path.stat() for path in sorted(paths) if path.exists()}
-    yield
-    for path, old in before.items():
-        new = path.stat()
-        if (old.st_mode, old.st_uid, old.st_gid) == (new.st_mode, new.st_uid, new.st_gid):
-            continue
-        if old.st_mode & stat.S_IRWXO:
-            is_usable = path.suffix in _PUBLIC_SUFFIXES and old.st_mode & 0o7 == stat.S_IROTH
-        else:
-            needed = new.st_mode & stat.S_IRWXG
-            is_usable = old.st_gid == new.st_gid and old.st_mode & needed == needed
-            is_usable |= old.st_uid == _find_server_user() and bool(old.st_mode & stat.S_IRUSR)
-        if is_usable:
-            change_owner(path, old.st_uid, old.st_gid)
-            path.chmod(stat.S_IMODE(old.st_mode))
-        else:
-            advice.append(
-                f"Setup has reset the permissions of {path}, because the server must be able to "
-                "read it, and other users must not."
-            )
-
-
-@contextmanager
 def keep_directory_mode(layout: Layout, advice: list[str]) -> Iterator[None]:
     """Give /etc/licraft its owner and mode back after the block, unless the server is locked out.
 
@@ -141,7 +110,3 @@ def keep_directory_mode(layout: Layout, advice: list[str]) -> Iterator[None]:
                 f"Users of this machine cannot read the files in {directory / 'licenses'}. To let "
                 f"them, run:\nchmod o+x {directory}"
             )
-
-
-def _find_server_user() -> int | None:
-    return account.uid if (account := find_account("licraft")) else None

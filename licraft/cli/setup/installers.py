@@ -20,7 +20,7 @@ from licraft.cli.deploy.root_shell import DeployError
 from licraft.cli.deploy.services import LocalProcess, ProcessState, Service, SystemdUnit
 from licraft.cli.setup import units
 from licraft.cli.setup.checks import raise_logged_problem
-from licraft.cli.setup.installed_changes import INSTALLED_CONFIG, keep_permissions
+from licraft.cli.setup.installed_changes import INSTALLED_CONFIG
 from licraft.cli.setup.layout import (
     SYSTEM_CONFIG_DIR,
     SYSTEM_DATA_DIR,
@@ -195,12 +195,11 @@ class SystemInstaller(Installer):
         if is_loopback(server.host) and not server.unit_path.exists():
             self._write_units(self._layout.pool, {server.unit_path.name: render_unit("server")})
         try:
-            with keep_permissions(server, self.remaining):
-                self._deploy(
-                    self._create_service(),
-                    restart=has_moved or self._fetch_running_version() not in ("", installed),
-                    upgrade=_is_upgrade(installed),
-                )
+            self._deploy(
+                self._create_service(),
+                restart=has_moved or self._fetch_running_version() not in ("", installed),
+                upgrade=_is_upgrade(installed),
+            )
         finally:
             if units.SERVER_UNIT not in enabled:  # A deployment enables what it starts.
                 run_program("systemctl", "disable", units.SERVER_UNIT)
