@@ -82,9 +82,8 @@ def _parse_public_url(context: click.Context, parameter: click.Parameter, url: s
 @click.option(
     "--port",
     type=CountParam(1, LAST_PORT),
-    default=DEFAULT_API_PORT,
-    show_default=True,
-    help=f"Without --server: the first API port; peer ports are {PEER_PORT_OFFSET} higher.",
+    help=f"Without --server: the first API port; default: {DEFAULT_API_PORT}. Peer ports are "
+    f"{PEER_PORT_OFFSET} higher.",
 )
 @click.option(
     "--pool",
@@ -120,7 +119,7 @@ def init(
     directory: Path,
     count: int | None,
     servers: tuple[PlannedServer, ...],
-    port: int,
+    port: int | None,
     pool: str,
     witnesses: tuple[str, ...],
     systemd: bool,
@@ -143,11 +142,14 @@ def init(
     """
     if count and servers:
         raise click.UsageError("--servers and --server: give one of them")
+    if port and servers:
+        raise click.UsageError("--port and --server: give the ports as NAME=HOST:APIPORT:PEERPORT")
     if len(servers) > MAX_SERVERS:
         raise click.UsageError(
             f"{len(servers)} servers are given; a pool has at most {MAX_SERVERS}"
         )
-    servers = _mark_witnesses(servers or plan_local_servers(count or 3, port), witnesses)
+    servers = servers or plan_local_servers(count or 3, port or DEFAULT_API_PORT)
+    servers = _mark_witnesses(servers, witnesses)
     is_local = all(is_loopback(server.host) for server in servers)
     https = not is_local if https is None else https
     servers = tuple(replace(each, https=https) for each in servers)

@@ -186,7 +186,7 @@ def _update_old_ca_alert(pool: ManagedPool, day: str) -> None:
     except ClientError as error:
         print_message(
             f"the pool's alert about the old {CA_FILE} was not updated ({error}): run `licraft"
-            " renew` again when all servers are running and upgraded"
+            " renew` again when all servers are running"
         )
 
 

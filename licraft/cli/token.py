@@ -199,9 +199,6 @@ def _collect_old_token_uses(pool: ManagedPool, roles: tuple[str, ...]) -> OldTok
             except PoolUnavailable as error:
                 found.doubts.append(f"{name} did not respond: {error}")
                 continue
-            if credentials is None:
-                found.doubts.append(f"{name} runs an older release that does not record token use")
-                continue
             noted = [each for each in credentials.tokens if each.old and each.role in roles]
             if old - {each.fingerprint for each in noted}:
                 found.doubts.append(f"{name} does not have the new token yet: run `licraft deploy`")

@@ -102,6 +102,10 @@ def test_a_machine_that_is_not_reached_holds_up_restarts_but_no_token(tmp_path):
         (f"licraft init pool {servers} && licraft vendor keygen v && cp v/vendor.pub pool",),
         ("licraft deploy c --dir pool --ssh '{name}'", "c: ...serve once more than half..."),
         ("licraft deploy a b --dir pool", "b: updated ...; started\na: updated ...; started"),
+        ("sed -i s/:7700/:8700/g pool/*.yaml",),
+        ("licraft deploy --dir pool", "licraft: c, b and a would get new URLs within ...", 1),
+        ("licraft deploy a b --dir pool --dry-run", "...; restarted (dry run)\n" * 2),
+        ("sed -i s/:8700/:7700/g pool/*.yaml",),
         ("ssh c 'systemctl stop licraft; rm -r /opt/licraft /etc/systemd/system/licraft.*'",),
         (
             "licraft token new client --dir pool",

@@ -58,8 +58,8 @@ overwrite_option = click.option(
 )
 
 
-class EditedFilesError(click.ClickException):
-    """A refusal to replace files that someone has edited on a server's machine."""
+class DeployRefusedError(click.ClickException):
+    """A refusal, before any change, because edited files or seats would be lost."""
 
     exit_code = DENIED
 
@@ -134,8 +134,8 @@ class Deployment:
     def inspect_machines(self) -> list[DeployTarget]:
         """Inspect the servers' machines and return them with the leader's machine last.
 
-        Raise DeployError if no machine can be reached, and EditedFilesError if a deployment would
-        undo an edit. Call this before changing the pool directory.
+        Raise DeployError if no machine can be reached, and DeployRefusedError if a deployment would
+        lose something. Call this before changing the pool directory.
         """
         absent = () if self._has_explicit_names else self._pool.unconfigured
         self._skipped = dict.fromkeys(
@@ -155,6 +155,13 @@ class Deployment:
         if not found:
             self.require_all_servers_reached("nothing was changed")
         self._require_no_edits(found)
+        moving = [target.server.name for target in found if target.changes_url]
+        if len(moving) > 1 and not self._has_explicit_names:
+            raise DeployRefusedError(
+                f"{join_names(moving)} would get new URLs within seconds, and applications could "
+                "lose their seats. Nothing was changed. Deploy to one server at a time, and wait "
+                f"for one ttl after each, or else run {self._format_retry_command(*moving)}"
+            )
         leader = self._pool.view.leader if self._pool.view else None
         return sorted(
             found, key=lambda target: target.server.name == parse_machine_name(leader or "")
@@ -167,7 +174,7 @@ class Deployment:
                 print_message(f"{target.server.name}: {path} was edited or installed by hand")
         if edited:
             options = " ".join(f"--overwrite {target.server.name}" for target in edited)
-            raise EditedFilesError(
+            raise DeployRefusedError(
                 f"no file was replaced. Copy the edited files to {self._pool.directory}, or "
                 f"discard them with {options}"
             )
@@ -382,7 +389,7 @@ class Deployment:
             self._reloads_before[name] = None
             with suppress(PoolUnavailable):
                 reported = self._pool.fetch_credential_fingerprints(name, url)
-                self._reloads_before[name] = reported.reloads if reported else None
+                self._reloads_before[name] = reported.reloads
 
     def _wait_until_files_in_use(self, target: DeployTarget, *, reloads: bool) -> list[ReloadStep]:
         """Wait until a server uses the files that were just deployed to it.
@@ -437,8 +444,7 @@ class Deployment:
         failed: list[ReloadStep] = []
         try:
             for name, url in urls.items() if reloads else [*urls.items()][:1]:
-                if (reported := self._pool.fetch_credential_fingerprints(name, url)) is None:
-                    continue
+                reported = self._pool.fetch_credential_fingerprints(name, url)
                 if reloads and (before := self._reloads_before.get(name)) is not None:
                     if reported.reloads == before:
                         return "it has not finished the reload", []

@@ -100,7 +100,7 @@ class ManagedPool:
             view = self._get_from_server(
                 server.name, server.settings.own_server_entry.api, "/v1/pool", PoolView
             )
-            if view is not None and view.pool == server.settings.pool:
+            if view.pool == server.settings.pool:
                 return view
         return None
 
@@ -112,19 +112,18 @@ class ManagedPool:
         }
         return {server.name: server.settings.own_server_entry.api, **further}
 
-    def fetch_credential_fingerprints(self, name: str, url: str) -> Credentials | None:
+    def fetch_credential_fingerprints(self, name: str, url: str) -> Credentials:
         """Fetch the fingerprints of the tokens and certificates that server `name` is using.
 
-        Return None if its release has no such endpoint. Raise PoolUnavailable if it cannot be
-        reached.
+        Raise PoolUnavailable if it cannot be reached.
         """
         for _ in range(_SHARED_PORT_ATTEMPTS):
             found = self._get_from_server(name, url, "/v1/credentials", Credentials)
-            if found is None or found.server == name:
+            if found.server == name:
                 return found
         raise PoolUnavailable(f"{url}: a different server is responding at this address")
 
-    def _get_from_server[T](self, name: str, own_url: str, path: str, kind: type[T]) -> T | None:
+    def _get_from_server[T](self, name: str, own_url: str, path: str, kind: type[T]) -> T:
         """Send a GET request to a server at its own URL, or else through the pool's public URL."""
         urls = self._first_server.settings.list_urls_of(name, own_url)
         reasons = []
@@ -134,28 +133,23 @@ class ManagedPool:
             except PoolUnavailable as error:
                 reasons.append(str(error))
                 continue
-            if found is None and url != own_url:  # An older release cannot relay requests.
-                reasons.append(f"{url}: HTTP status 404")
-                continue
             self._working_urls[name] = url
             return found
         raise PoolUnavailable("; ".join(reasons))
 
-    def _get_with_any_token[T](self, url: str, path: str, kind: type[T]) -> T | None:
+    def _get_with_any_token[T](self, url: str, path: str, kind: type[T]) -> T:
         """Send a GET request for `path`, trying each admin token until the server accepts one.
 
         An older token may be needed, because the newest may not have been deployed to the server
-        yet.
+        yet. LICRAFT_TOKEN may be another pool's, so it is sent only if the directory has no token.
         """
         given = os.environ.get("LICRAFT_TOKEN", "").split()[:1]
-        tokens = [*self._first_server.read_tokens("admin"), *filter(str.isascii, given)] or [""]
+        tokens = self._first_server.read_tokens("admin") or [*filter(str.isascii, given)] or [""]
         try:
             for token in dict.fromkeys(tokens):
                 status, body = self._send_get(url, path, token)
                 if status == 200:
                     return msgspec.json.decode(body, type=kind)
-                if status == 404:
-                    return None
         except (OSError, HTTPException, msgspec.MsgspecError) as error:
             raise PoolUnavailable(
                 f"{url}: {describe_connection_error(error) or 'no response'}"

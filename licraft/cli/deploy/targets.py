@@ -88,6 +88,8 @@ class DeployTarget(ABC):
     """The files on the machine that a deployment would replace, although none has written them."""
     needs_restart: bool
     """Whether a changed file takes effect only when the server starts."""
+    changes_url = False
+    """Whether a running server gets another URL for clients."""
     installation: Installation | None = None
     """The pending installation of another release of licraft."""
     is_upgradable = False
@@ -281,6 +283,8 @@ class InstalledTarget(DeployTarget):
         """Files named in the configuration that exist neither in the pool directory nor on the
         machine.
         """
+        if self.state is ProcessState.RUNNING and (old := self._get_installed_settings(config)):
+            self.changes_url = old.own_server_entry.api != server.settings.own_server_entry.api
         before = self._inspection.get(f"text:{config}", "")
         self.needs_restart = has_startup_change(before, read_text(server.config)) or any(
             at.parent == _SYSTEMD_UNIT_DIR for at in self._differing

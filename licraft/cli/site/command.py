@@ -36,32 +36,17 @@ from licraft.cli.site.limit_options import (
 from licraft.cli.site.listing import list_, print_site, show
 from licraft.cli.site.site_file import format_site_file, read_ca_certificates
 from licraft.config.addresses import is_loopback
-from licraft.errors import LicraftError, TextError
+from licraft.errors import TextError
 from licraft.schema.site_status import SiteView
 from licraft.schema.sites import SITE_NAME_PATTERN, SiteLimitsBody
 
 if TYPE_CHECKING:
     from licraft.client import Client
 
-
-class _SiteGroup(click.Group):
-    """Explains the error with which a server of an earlier release answers any site command."""
-
-    def invoke(self, ctx: click.Context) -> object:
-        try:
-            return super().invoke(ctx)
-        except LicraftError as error:
-            if not str(error).startswith("there is no /v1/"):
-                raise
-            raise CommandError(
-                "the server is too old for sites: first upgrade all servers of its pool"
-            ) from None
-
-
 _ENDS_WITH_LEASE = "would end with the site's lease"
 
 
-@click.group(cls=_SiteGroup, commands=[join, leave, list_, show])
+@click.group(commands=[join, leave, list_, show])
 def site() -> None:
     """Connect offices that keep working when their link is down.
 

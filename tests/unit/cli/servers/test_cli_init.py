@@ -278,6 +278,7 @@ def test_a_plan_that_contradicts_itself_writes_nothing(tmp_path):
         (["--server", "a/b=h:1:2"], "'a/b' is not a name"),
         (["--server", "ca=h:1:2"], "cannot be a server's name"),
         (["--server", "a=h:1:1"], "port 1 twice"),
+        (["--server", "a=h", "--port", "8700"], "give the ports as NAME=HOST:"),
         (["--server", "a=h:1:2", "--servers", "3"], "give one of them"),
         ([f"--server={name}=h{name}:1:2" for name in (*DEFAULT_SERVER_NAMES, "k")], "at most 9"),
     ],
