@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Annotated
+from typing import Annotated, Literal
 
 from msgspec import Meta, Struct
 
@@ -65,6 +65,10 @@ class SiteFile(Struct, forbid_unknown_fields=True, omit_defaults=True):
     """The URL of an HTTP proxy through which the site reaches its parent."""
     replace: bool = False
     """Whether to take the place of another pool that is this site."""
+    keep: list[Literal["urls", "ca", "proxy"]] = []
+    """The fields that keep their values if the pool is this site already. With a new credential,
+    only `proxy` does.
+    """
 
 
 class SiteWriteOff(Struct, forbid_unknown_fields=True):

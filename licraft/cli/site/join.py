@@ -44,7 +44,10 @@ _REFUSED = ("revoked", "superseded")
     type=click.Path(path_type=Path, exists=True, dir_okay=False),
     help="The CA certificates (PEM) of the parent's https servers. Default: those in FILE.",
 )
-@click.option("--proxy", metavar="URL", help="Reach the parent through this HTTP proxy.")
+@click.option(
+    "--proxy", metavar="URL", help='Reach the parent through this HTTP proxy, or "" for none.'
+)
+@click.option("--reset", is_flag=True, help="Forget the options of an earlier join.")
 @click.option(
     "--replace",
     "replaces",
@@ -66,6 +69,7 @@ def join(
     parents: tuple[str, ...],
     parent_ca: Path | None,
     proxy: str | None,
+    reset: bool,
     replaces: bool,
     wait_s: float,
 ) -> int:
@@ -74,8 +78,8 @@ def join(
     Run this against the site's pool, which must be new: without a license or a policy. FILE is the
     output of `licraft site add`, or - for standard input.
 
-    Run it again to change the parent's address, its CA or the proxy. Options that you leave out go
-    back to what FILE says. Nobody loses a seat.
+    Run it again to change the parent's address, its CA or the proxy. Options that you leave out
+    keep their values, except that a new FILE brings its own addresses and CA. Nobody loses a seat.
 
     The parent refuses this pool if another one is connected as the same site. To change a site's
     name or parent, first run `licraft site leave`.
@@ -92,13 +96,19 @@ def join(
     """
     site = replace(read_site_file(file), replace=replaces)
     if parents:
-        site = replace(site, urls=list(server_urls(",".join(parents))))
+        urls = server_urls(",".join(parents))
+        if site.urls[0].startswith("https:") and not any("http://" in each for each in parents):
+            urls = tuple(url.replace("http://", "https://") for url in urls)
+        site = replace(site, urls=list(urls))
     if parent_ca is not None:
         site = replace(site, ca=read_ca_certificates(parent_ca))
     if proxy is not None:
         resolve_proxy(proxy)
         site = replace(site, proxy=proxy.strip())
+    unnamed = {"urls": not parents, "ca": parent_ca is None, "proxy": proxy is None}
     with pool_options.create_client() as client:
+        if client.pool().site and not reset:
+            site = replace(site, keep=[name for name, is_kept in unnamed.items() if is_kept])
         index = client.join_parent(site).index
         with after_change("the connection to the parent is saved"):
             link = wait_for_lease(client, index, wait_s)

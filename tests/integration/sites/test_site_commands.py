@@ -55,7 +55,13 @@ def test_a_site_is_managed_from_its_first_lease_to_its_removal(make_pool):
 
     # A lease from before does not make a wrong CA look right.
     assert "no lease" in run(site, "site join lyon.site --parent-ca ca.crt --wait 0.3", 3)
-    run(site, f"site join lyon.site --wait {READY_S}")
+    # What is not named stays, and an address without a scheme does not turn HTTPS off.
+    address = parent.urls["alpha"].replace("https://127.0.0.1", "localhost")
+    run(site, f"site join lyon.site --parent {address} --proxy http://127.0.0.1:9 --wait 0")
+    run(site, "site join lyon.site --parent-ca ca.crt --wait 0")
+    link = site.get("alpha", "/v1/parent")
+    assert (link["urls"], link["proxy"]) == ([f"https://{address}"], "http://127.0.0.1:9")
+    run(site, f"site join lyon.site --reset --wait {READY_S}")
 
     assert "vendor_keys: ok\n" in run(site, "server reload alpha")
     # The parent's vendor key is in no file here, but has not been removed either.

@@ -1,6 +1,7 @@
 """Handlers with which administrators add and change sites, and connect a site to its parent."""
 
 import secrets
+from dataclasses import replace
 
 from licraft.core.command_outcomes import CommandEffect, DenialCode
 from licraft.core.counting.site_write_offs import list_protected_leases
@@ -98,6 +99,10 @@ class SiteHandlers:
         reason = "this pool has a license, a policy or sites of its own: a site must be a new pool"
         if state.uplink is not None:
             old = state.uplink.connection
+            if (old.site, old.parent_key) == (file.site, file.parent_key):
+                # A new file has the parent's current addresses and CA.
+                kept = {*file.keep} if old.certificate == certificate else {*file.keep} & {"proxy"}
+                connection = replace(connection, **{name: getattr(old, name) for name in kept})
             reason = f"this pool is already the site {old.site} of {old.parent}: "
             if state.site_membership.is_leaving:
                 held = format_truncated_list(list_held_features(state))
