@@ -259,7 +259,10 @@ def _load_yaml(text: str) -> tuple[YamlDocument, Mapping[object, object]]:
     if len(text) > MAX_LICENSE_BYTES or len(text.encode("utf-8", "replace")) > MAX_LICENSE_BYTES:
         raise LicenseError(_TOO_LARGE)
     try:
-        document = read_document(repair_yaml(text))
+        try:
+            document = read_document(text)
+        except YamlError:  # A repair takes almost as long as parsing, so it is not tried first.
+            document = read_document(repair_yaml(text))
     except YamlError as error:
         raise LicenseError(
             f"the license file is not readable YAML: {one_line(str(error)).rstrip('?')}. "
