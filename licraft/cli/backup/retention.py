@@ -133,7 +133,7 @@ class BackupSpace:
                 delete_files([note])
                 return
             shortage = BackupShortage(str(self._directory), needed >> 20, int(capacity) >> 20)
-            print_message(shortage.describe())  # An older server ignores the note.
+            print_message(shortage.describe())
             with atomic_write(note, 0o644) as file:
                 copy_permissions(self._data.stat(), file.fileno(), 0o644)
                 file.write(msgspec.json.encode(shortage))

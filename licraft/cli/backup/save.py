@@ -4,7 +4,7 @@ from datetime import datetime
 from pathlib import Path
 
 import click
-from msgspec import UNSET, json
+from msgspec import json
 
 from licraft.cli.backup.archive import BackupArchive, write_archive
 from licraft.cli.backup.contents import (
@@ -132,8 +132,6 @@ def save(pool_options: PoolOptions, file: Path, directory: Path, force: bool) ->
 
 def _record_backup(pool_options: PoolOptions, seen: PoolView) -> None:
     """Report a complete backup to the pool. The backup is valid even if that fails."""
-    if seen.last_backup is UNSET:  # The pool has servers of earlier releases.
-        return
     reason = f"{seen.server} has no leader"
     if seen.leader is not None:
         try:

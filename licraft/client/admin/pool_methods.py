@@ -39,7 +39,7 @@ class AsyncPoolMethods(AsyncMethodsBase):
         """Put `servers` first in the leader priority list, like `licraft server priority`.
 
         The other servers keep their order. Idempotent. Raises a ClientError for an unknown or
-        repeated name, for a witness, and if the pool has servers of earlier releases.
+        repeated name, and for a witness.
         """
         request = PriorityRequest([servers] if isinstance(servers, str) else list(servers))
         return await self._send_mutating_request("PUT", "/v1/priority", PriorityAnswer, request)

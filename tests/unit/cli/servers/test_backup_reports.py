@@ -12,14 +12,14 @@ from licraft.errors import PoolUnavailable
 
 
 @pytest.mark.parametrize(
-    ("last_backup", "leader", "requests", "message"),
-    [(UNSET, "alpha", 0, ""), ("", None, 0, "alpha has no leader"), ("", "beta", 1, "no quorum")],
+    ("leader", "requests", "message"),
+    [(None, 0, "alpha has no leader"), ("beta", 1, "no quorum")],
 )
-def test_a_backup_that_cannot_be_recorded_succeeds(capsys, last_backup, leader, requests, message):
+def test_a_backup_that_cannot_be_recorded_succeeds(capsys, leader, requests, message):
     options = MagicMock()
     record = options.create_client().__enter__().record_backup
     record.side_effect = PoolUnavailable("no quorum", "no_quorum")
-    _record_backup(options, SimpleNamespace(last_backup=last_backup, leader=leader, server="alpha"))
+    _record_backup(options, SimpleNamespace(leader=leader, server="alpha"))
     assert record.call_count == requests
     assert capsys.readouterr().err.rpartition(": ")[2].strip() == message
 
