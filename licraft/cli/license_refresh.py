@@ -38,7 +38,7 @@ def refresh(pool_options: PoolOptions, accept: bool, yes: bool) -> int:
     `license_updates`, this machine tries first.
 
     Codes that would take something away are held, and listed with the reason. --accept installs
-    them too, even if the vendor cannot be reached now. On a terminal, it asks first.
+    them too, even if the vendor cannot be reached now. That needs confirmation.
 
     The exit status is 1 if an update is held, and 4 if a file cannot be fetched or read.
     JSON field: `vendors`, each with `vendor`, `url`, `added`, `held`, `note` and `error`.
