@@ -339,7 +339,7 @@ class FailoverHandler:
             self._sharing.inherit(known)
             return self._renew_with_current_token(fields, known)
         known = self._grants.add_to_ledger(
-            fields.feature, fields.id, fields.count, fields.client, token, product=fields.product
+            fields.feature, fields.id, fields.count, token, product=fields.product
         )
         self._sharing.inherit(known)
         self._sharing.record_heartbeat(token, known)

@@ -7,7 +7,7 @@ cannot affect them.
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from typing import Any
 
 from msgspec import structs
@@ -97,49 +97,36 @@ type CheckoutFunction = Callable[
 ]
 
 
+@dataclass(eq=False, repr=False)
 class OfflineCheckoutHandler:
     """Handles requests to check out, renew, check in and list offline seats."""
 
-    def __init__(
-        self,
-        context: ServerContext,
-        grants: GrantManager,
-        policy_evaluator: PolicyEvaluator,
-        responses: ResponseBuilder,
-        proof_signer: ProofSigner,
-        proof_issuer: ProofIssuer,
-        license_manager: LicenseManager,
-        code_selector: CodeSelector,
-        pricing: Pricing,
-        checkout: CheckoutFunction,
-        remote_seats: RemoteSeatBroker,
-        quota_claimer: QuotaClaimer,
-        denials: DenialTracker,
-        wait_evaluator: WaitEvaluator,
-    ) -> None:
-        self._wait_evaluator = wait_evaluator
-        self._remote_seats = remote_seats
-        self._quota_claimer = quota_claimer
-        self._denials = denials
-        self._pricing = pricing
-        self._context = context
-        self._grants = grants
-        self._policy_evaluator = policy_evaluator
-        self._responses = responses
-        self._proof_issuer = proof_issuer
-        self._license_manager = license_manager
-        self._code_selector = code_selector
-        self._checkout = checkout
+    _context: ServerContext
+    _grants: GrantManager
+    _policy_evaluator: PolicyEvaluator
+    _responses: ResponseBuilder
+    _proof_signer: ProofSigner
+    _proof_issuer: ProofIssuer
+    _license_manager: LicenseManager
+    _code_selector: CodeSelector
+    _pricing: Pricing
+    _checkout: CheckoutFunction
+    _remote_seats: RemoteSeatBroker
+    _quota_claimer: QuotaClaimer
+    _denials: DenialTracker
+    _wait_evaluator: WaitEvaluator
+
+    def __post_init__(self) -> None:
         self._tickets = TicketIssuer(
-            context,
-            policy_evaluator,
-            responses,
-            proof_signer,
-            license_manager,
-            code_selector,
-            pricing,
+            self._context,
+            self._policy_evaluator,
+            self._responses,
+            self._proof_signer,
+            self._license_manager,
+            self._code_selector,
+            self._pricing,
         )
-        self._committer = HoldCommitter(context, responses)
+        self._committer = HoldCommitter(self._context, self._responses)
         self._checkouts_in_progress: dict[str, asyncio.Task[tuple[int, OfflineSeat | Problem]]] = {}
 
     @property

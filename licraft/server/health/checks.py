@@ -1,6 +1,7 @@
 """Health checks that collect the pool's alerts and advice, as seen from this server."""
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import dataclass
 from datetime import date
 
 from msgspec import structs
@@ -54,61 +55,47 @@ _LDAP_GRACE_S = 600
 _MAX_GROUP_ALERTS = 10
 
 
+@dataclass(eq=False, repr=False)
 class HealthChecks:
     """Collects the alerts and advice that `licraft status` shows."""
 
-    def __init__(
-        self,
-        context: ServerContext,
-        lease: ServerLease,
-        license_manager: LicenseManager,
-        audit_log: AuditLog,
-        pool_time: PoolTimeEstimator,
-        policy_evaluator: PolicyEvaluator,
-        proof_signer: ProofSigner,
-        usage_log: UsageLog,
-        events: EventStream,
-        advice: Callable[[], list[Concern]],
-        deadlocks: Callable[[], list[Concern]],
-        leased_seats: LeasedSeats,
-        failures: proof_failures.ProofFailures,
-        failovers: FailoverTracker,
-        updater: LicenseUpdater,
-    ) -> None:
-        self._updater = updater
-        self.failovers = failovers
-        self._proof_failures = failures
-        self._context = context
-        self._lease = lease
-        self._license_manager = license_manager
-        self._audit_log = audit_log
-        self._pool_time = pool_time
-        self._policy_evaluator = policy_evaluator
-        self._proof_signer = proof_signer
-        self._usage_log = usage_log
-        self._advice = advice
-        self._cold_restore = read_restore_mark(context.config.data_dir)
-        self._deadlocks = deadlocks
-        self._leased_seats = leased_seats
-        self._parent = ParentAlerts(context, leased_seats)
-        self._named_users = NamedUserAlerts(context, events)
-        self.gossip = HealthGossip(context, self.build_local_report)
-        self._servers = ServerAlerts(context, lease, self.gossip)
+    _context: ServerContext
+    _lease: ServerLease
+    _license_manager: LicenseManager
+    _audit_log: AuditLog
+    _pool_time: PoolTimeEstimator
+    _policy_evaluator: PolicyEvaluator
+    _proof_signer: ProofSigner
+    _usage_log: UsageLog
+    _events: EventStream
+    _advice: Callable[[], list[Concern]]
+    _deadlocks: Callable[[], list[Concern]]
+    _leased_seats: LeasedSeats
+    _proof_failures: proof_failures.ProofFailures
+    failovers: FailoverTracker
+    _updater: LicenseUpdater
+
+    def __post_init__(self) -> None:
+        self._cold_restore = read_restore_mark(self._context.config.data_dir)
+        self._parent = ParentAlerts(self._context, self._leased_seats)
+        self._named_users = NamedUserAlerts(self._context, self._events)
+        self.gossip = HealthGossip(self._context, self.build_local_report)
+        self._servers = ServerAlerts(self._context, self._lease, self.gossip)
         self.describe_local_state = self._servers.describe_local_state
         self.notifier = Notifier(
-            context,
-            events,
+            self._context,
+            self._events,
             self.current_alerts,
             self.current_advice,
             self._servers.isolation_alert,
-            failovers.records,
+            self.failovers.records,
         )
         self._certificates: dict[str, float] = {}
         self._files: Sequence[Concern] = []
         self._tokens: list[str] = []
         self._sources: list[Callable[[], Iterable[Concern]]] = [
             self._parent.local_alerts,
-            failures.current_alerts,
+            self._proof_failures.current_alerts,
         ]
 
     def add_alert_source(self, source: Callable[[], Iterable[Concern]]) -> None:

@@ -393,14 +393,13 @@ class GrantManager:
         start = self.incarnation
         token = self.token_issuer.issue(id, feature, count, self._server, start, client, details)
         product = None if details is None else details.product
-        return self.add_to_ledger(feature, id, count, client, token, 0.0, product)
+        return self.add_to_ledger(feature, id, count, token, 0.0, product)
 
     def add_to_ledger(
         self,
         feature: str,
         id: str,
         count: int,
-        client: ClientIdentity,
         token: str,
         since_s: float = 0.0,
         product: Product | None = None,
@@ -701,7 +700,7 @@ class GrantManager:
         token = self.token_issuer.issue(
             id, feature, count, self._server, self.incarnation, client, details
         )
-        self.add_to_ledger(feature, id, count, client, token, since_s, product)
+        self.add_to_ledger(feature, id, count, token, since_s, product)
 
     def advance_checkout_move_index(self, index: int) -> None:
         """Record that the ledger reflects all moves between servers up to log index `index`."""

@@ -196,9 +196,8 @@ class SharerRosters:
             self._replace_ledger_token(checkout, chosen.token)
 
     def _replace_ledger_token(self, old: LedgerCheckout, token: str) -> None:
-        client = decode_trusted_token(token).client
         self._grants.ledger.remove(old.id)
-        self._grants.add_to_ledger(old.feature, old.id, old.count, client, token, old.granted_at_s)
+        self._grants.add_to_ledger(old.feature, old.id, old.count, token, old.granted_at_s)
 
     # -- sharers ------------------------------------------------------------------------------
 

@@ -287,7 +287,7 @@ class LedgerMachine(RuleBasedStateMachine):
         token = self.grants.token_issuer.issue(
             id, feature, count, ALPHA, self.incarnation - 1, client
         )
-        self.grants.add_to_ledger(feature, id, count, client, token)
+        self.grants.add_to_ledger(feature, id, count, token)
         self.oracle.hold(self.now_s, id, feature, count, client)
         found = self.grants.ledger.find_by_token(token)
         assert found is not None

@@ -433,7 +433,7 @@ class SeatAcquirer:
             if setback := await self.remote_seats.commit_offer(attempt, group):
                 return setback
         if any(plan.takeover.ended for _, plan in plans) and (
-            setback := await self.remote_seats.collect_lingering_seats(attempt, plans)
+            setback := await self.remote_seats.collect_lingering_seats(plans)
         ):
             return setback
         # Join remote shared seats last, because undoing that takes another RPC.

@@ -170,7 +170,7 @@ class RemoteSeatBroker:
         return Retry(RetryReason.OFFERS_CHANGED)
 
     async def collect_lingering_seats(
-        self, attempt: AcquireAttempt, plans: Sequence[tuple[SeatRequest, GrantPlan]]
+        self, plans: Sequence[tuple[SeatRequest, GrantPlan]]
     ) -> Setback | None:
         """Bring the lingering seats that a request takes over to this server.
 
