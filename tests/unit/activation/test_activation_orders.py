@@ -49,6 +49,15 @@ def test_the_vendor_can_shorten_a_key_and_always_cancel_it(shop):
     assert key.encode() not in b"".join(path.read_bytes() for path in shop.directory.iterdir())
 
 
+def test_a_length_does_not_end_a_lifetime_key_unasked(shop):
+    shop.sell("1")
+    renew = "sell 2 --renews 1 --expires 30d"
+    assert "never expires" in shop.run(renew, DENIED).stderr
+    assert shop.show(1)["expires"] is None
+    shop.run(f"{renew} --yes")
+    assert shop.show(1)["expires"] == str(day(30))
+
+
 def test_the_shop_api_needs_the_current_token(shop):
     def post(header):
         return shop.request("/v1/orders", b'{"order": 1}', authorization=header).status
