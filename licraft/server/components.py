@@ -656,7 +656,13 @@ class AdminComponents:
             self.health_checks,
         )
         self.usage_reports = UsageReportService(
-            context, views, clients.offline.list_seats, events, usage_log, responses.check_can_serve
+            context,
+            views,
+            clients.offline.list_seats,
+            events,
+            usage_log,
+            responses.check_can_serve,
+            lambda: license_manager.vendor_keys,
         )
         self.ldap = change_handlers.ldap
         self.policy_preview = PolicyPreviewer(context, views, change_handlers.ldap)

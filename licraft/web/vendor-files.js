@@ -6,6 +6,7 @@ import { ChangeForm, openDialog } from "./dialog.js";
 import { downloadFile } from "./download.js";
 import { formatCount } from "./format.js";
 import { html, useState } from "./library.js";
+import { useResource } from "./polling.js";
 import { pool } from "./state.js";
 import { readTextFile, unwrapEmail } from "./text-files.js";
 
@@ -70,13 +71,31 @@ const escapeCharacter = (character) => `\\u${character.charCodeAt(0).toString(16
 const formatStatement = (signed) =>
   JSON.stringify(signed, null, 2).replace(/"(?:[^"\\]|\\.)*"/g, (text) => text.replace(/[^!-~]|[>=]/g, escapeCharacter));
 
+/** The choice of the statement's vendor, if the installed codes name several. */
+function VendorField() {
+  const { result } = useResource("v1/license", ({ kind }) => kind === "license");
+  const vendors = [...Map.groupBy(result?.codes ?? [], (code) => code.vendor)];
+  const describe = (vendor, codes) => `${[...new Set(codes.map((code) => code.feature))].slice(0, 3).join(", ")} (${vendor})`;
+  return (
+    vendors.length > 1 &&
+    html`<label>
+      Vendor
+      <select name="vendor">
+        <option value="">Choose a vendor</option>
+        ${vendors.map(([vendor, codes]) => html`<option value=${vendor}>${describe(vendor, codes)}</option>`)}
+      </select>
+    </label>`
+  );
+}
+
 function StatementDialog() {
   const [progress, setProgress] = useState(null);
   const onConfirm = async (fields) => {
     const [month, file] = [fields.month.value, fields.previous.files[0]];
     const features = fields.features.value.split("\n").map((line) => line.trim()).filter(Boolean).join("\n");
     const previous = file && (await readPreviousHash(file, month));
-    const query = new URLSearchParams({ month, ...(previous && { previous }), ...(features && { features }) });
+    const vendor = fields.vendor?.value;
+    const query = new URLSearchParams({ month, ...(vendor && { vendor }), ...(previous && { previous }), ...(features && { features }) });
     while (fields.month.isConnected) {
       const response = await apiRequest(`v1/usage/statement?${query}`, { timeoutMs: TIMEOUT_MS }).finally(() => setProgress(null));
       if (response.statement && fields.month.isConnected) return saveStatement(response);
@@ -91,6 +110,7 @@ function StatementDialog() {
       Month (UTC)
       <input type="month" name="month" required min="2000-01" max="2999-12" pattern="2[0-9]{3}-(0[1-9]|1[0-2])" defaultValue=${monthBefore(now())} />
     </label>
+    <${VendorField} />
     <label>Previous statement (omit only for your first)<input type="file" name="previous" /></label>
     <label>Only these features, one per line (optional)<textarea name="features" rows="2" spellcheck="false" /></label>
     ${progress !== null && html`<progress aria-label="Statement progress" value=${progress} />`}

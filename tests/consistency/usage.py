@@ -17,6 +17,7 @@ from consistency import vocabulary as v
 from consistency.responses import require
 from consistency.state import State
 from licraft.licensing.statements import read_statements
+from licraft.schema.problems import Problem
 from licraft.schema.usage_report import UseSheet
 from licraft.schema.usage_statement import add_months
 from licraft.server.admin.views import usage_reports
@@ -151,11 +152,21 @@ async def _fetch_usage(pool, name):
     """Return a server's report, and each feature's entries in the statements of all months."""
     service = pool.server(name).admin.usage_reports
     report = await service.get_report({"from": f"{FIRST_MONTH}-01", "zone": "UTC"})
+    sheet = msgspec.json.decode(report, type=UseSheet)
     month, billed = FIRST_MONTH, defaultdict(list)
     while month <= f"{datetime.fromtimestamp(pool.clocks[name].wall(), UTC):%Y-%m}":
-        signed = await service.get_statement({"month": month})
-        (verified,) = read_statements(msgspec.json.encode(signed).decode())
-        for use in verified.statement.features:
-            billed[use.feature].append(use)
+        found = [await service.get_statement({"month": month})]
+        if isinstance(found[0], Problem):  # Keys that never replaced each other are two vendors.
+            require(found[0].field == "vendor", "no statement", found[0].detail)
+            found = [
+                await service.get_statement({"month": month, "features": use.feature})
+                for use in sheet.features
+            ]
+        for signed in found:
+            if getattr(signed, "field", "") == "features":  # It was not licensed in this month.
+                continue
+            (verified,) = read_statements(msgspec.json.encode(signed).decode())
+            for use in verified.statement.features:
+                billed[use.feature].append(use)
         month = add_months(month, 1)
-    return msgspec.json.decode(report, type=UseSheet), billed
+    return sheet, billed

@@ -54,7 +54,8 @@ def check_out(pool, user, feature, count=1, at="alpha", status=201):
 def take_seats(pool, site):
     pool.install({"cad": 100, "units": 90}, prices=[PriceCode("gui", "units", 21, level="user")])
     for terms in ({"feature": "mesh", "named_users": 2}, {"feature": "view", "uncounted": True}):
-        change(pool, "POST", "license/codes", {"code": make_code(pool.vendor, **terms)})
+        code = make_code(pool.vendor, vendor="Acme", **terms)
+        change(pool, "POST", "license/codes", {"code": code})
     join(site, add_site(pool, "lyon", floor=8, cap=8))
     wait_until_usable(site, 8)
     check_out(site, "luc", "cad", 3)
@@ -206,7 +207,9 @@ def test_a_statement_verifies_and_is_chained_only_to_the_month_before(open_ui):
         click_buttons(page, "Download")
         expect(page.get_by_role("alert")).to_contain_text(error)
     page.get_by_label("Month").fill(month)
-    text = download(page).read_text()
+    page.get_by_label("Vendor").select_option("Acme")
+    with page.expect_request("**/v1/usage/statement?*vendor=Acme*"):
+        text = download(page).read_text()
     earlier, later = read_statements(first.read_text() + text)
     assert (later.statement.month, later.statement.previous) == (month, earlier.hash)
     assert text == format_statement_file(text)

@@ -29,6 +29,7 @@ _File = Annotated[str, Meta(min_length=1, max_length=256)]
 _Month = Annotated[str, Meta(pattern=MONTH_PATTERN)]
 _Hash = Annotated[str, Meta(pattern=r"^[0-9a-f]{64}$(?!\n)")]
 _Features = Annotated[str, Meta(min_length=1, max_length=4096)]
+_Vendor = Annotated[str, Meta(min_length=1, max_length=128)]
 _SiteOrOwn = Annotated[str, Meta(pattern=r"^(-|[A-Za-z0-9][A-Za-z0-9._-]{0,62})$(?!\n)")]
 
 _SITE = Parameter("site", "query", SiteName, "Read this site's uploaded log instead", "lyon")
@@ -157,7 +158,7 @@ ROUTES: tuple[Route, ...] = (
         path="/v1/usage/statement",
         access=AccessLevel.ADMIN,
         summary="Get a month's signed usage statement; 202 while it is being computed",
-        details="A site responds with 409.",
+        details="A site responds with 409. Features of several vendors in one statement are a 400.",
         handler=lambda server, _, parameters: server.admin.usage_reports.get_statement(parameters),
         responses={200: SignedStatement, 202: Counting},
         problems={
@@ -168,6 +169,7 @@ ROUTES: tuple[Route, ...] = (
         parameters=(
             Parameter("month", "query", _Month, "The UTC month; last month by default", "2026-10"),
             Parameter("previous", "query", _Hash, "The previous statement's hash", "5f" * 32),
+            Parameter("vendor", "query", _Vendor, "Only this key's or name's features", "Acme"),
             Parameter("features", "query", _Features, "Only these features, one per line", "cad"),
         ),
     ),

@@ -26,10 +26,15 @@ _POLL_S = 0.2
 @click.argument("directory", metavar="DIR", type=click.Path(path_type=Path, file_okay=False))
 @click.option("--month", metavar="YYYY-MM", help="The calendar month (UTC). Default: last month.")
 @click.option(
+    "--vendor",
+    metavar="KEY|NAME",
+    help="Only the features of the vendor with this key fingerprint or name.",
+)
+@click.option(
     "--feature",
     "features",
     multiple=True,
-    help="Only this feature, for a pool with several vendors; may be repeated.",
+    help="Only this feature, or this one besides those of --vendor; may be repeated.",
 )
 @click.option("--replace", is_flag=True, help="Replace the month's final statement in DIR.")
 @with_pool_options
@@ -37,6 +42,7 @@ def statement(
     pool_options: PoolOptions,
     directory: Path,
     month: str | None,
+    vendor: str | None,
     features: tuple[str, ...],
     replace: bool,
 ) -> None:
@@ -44,7 +50,8 @@ def statement(
 
     The statement has each feature's peak and seat-hours, in total and above the licensed number,
     and no user or host names. It is chained to the previous month's statement, so keep all
-    statements in DIR.
+    statements in DIR. A pool with several vendors needs --vendor or --feature, and a directory for
+    each vendor.
 
     JSON fields: `file`, `hash` and `statement`.
 
@@ -63,16 +70,19 @@ def statement(
     month = month or add_months(time.strftime("%Y-%m", time.gmtime()), -1)
     files = _list_statement_files(directory, view.pool)
     path = files.get(month, directory / f"usage-{view.pool}-{month}.json")
+    previous = _find_previous_hash(files, month, view)
+    query = {"month": month, "previous": previous, "features": "\n".join(features)}
+    query["vendor"] = vendor or ""
+    body = _fetch_statement(pool_options.with_one_url_per_server(view), query)
+    text = body.decode(errors="replace")
+    (signed,) = read_statements(text)
+    if files and (vendor or features):
+        _reject_other_vendor(files[max(files)], view, signed)
     if month in files and not replace and not _read_own(path, view).statement.is_provisional:
         raise CommandError(
             f"{path} exists. Send that file, or write it again with --replace; a vendor who has "
             "the old one will see that it was replaced"
         )
-    previous = _find_previous_hash(files, month, view)
-    query = {"month": month, "previous": previous, "features": "\n".join(features)}
-    body = _fetch_statement(pool_options.with_one_url_per_server(view), query)
-    text = body.decode(errors="replace")
-    (signed,) = read_statements(text)
     try:
         directory.mkdir(parents=True, exist_ok=True)
         write_atomically(path, format_statement_file(text).encode(), 0o666)
@@ -104,6 +114,15 @@ def _read_own(path: Path, view: PoolView) -> VerifiedStatement:
     if found.statement.month != path.stem[-7:]:
         raise CommandError(f"{path} is the statement for {found.statement.month}: rename it")
     return found
+
+
+def _reject_other_vendor(path: Path, view: PoolView, new: VerifiedStatement) -> None:
+    """Refuse a directory whose statement at `path` has none of the features of the `new` one."""
+    before, after = (
+        {use.feature for use in each.statement.features} for each in (_read_own(path, view), new)
+    )
+    if before and after and before.isdisjoint(after):
+        raise CommandError(f"{path} has other features: use a directory for each vendor")
 
 
 def _find_previous_hash(files: dict[str, Path], month: str, view: PoolView) -> str:

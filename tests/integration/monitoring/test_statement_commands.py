@@ -1,10 +1,13 @@
 """`licraft report statement` on a real server, and `licraft vendor verify` on its files."""
 
 import json
+from datetime import UTC, datetime
 
 from click.testing import CliRunner
+from support.polling import wait_for
 
 from licraft.cli.main import cli
+from licraft.vendor import make_code, write_keys
 
 pytest_plugins = ["support.real.pool_fixtures"]
 
@@ -32,3 +35,24 @@ def test_statements_are_written_chained_and_verified(make_pool, tmp_path):
     assert "2025-01 does not follow" in write("2024-12", "--replace", "--feature", "cad").stderr
     assert write("2025-02", token=pool.client).exit_code == 5
     assert write("2025-13").exit_code == 2
+
+
+def test_each_vendor_gets_its_own_statement_and_directory(make_pool, tmp_path):
+    pool, rival = make_pool({"cad": 6}, servers=1), write_keys(tmp_path / "rival")
+    with (pool.directory / "vendor.pub").open("a") as file:
+        file.write((tmp_path / "rival/vendor.pub").read_text())
+    body = {"code": make_code(rival, feature="sim", count=250)}
+    wait_for(lambda: pool.ask("alpha", "POST", "/v1/license/codes", body).status == 200, 60, "key")
+
+    def write(directory, *options):
+        where = "--server", pool.urls["alpha"], f"--token={pool.admin}"
+        month = "--month", f"{datetime.now(UTC):%Y-%m}"
+        arguments = "report", "statement", str(tmp_path / directory), *month, *where, *options
+        return CliRunner().invoke(cli, arguments)
+
+    refused = write("all")
+    assert f"{rival.public.fingerprint} (sim)" in refused.stderr
+    assert (refused.exit_code != 0, (tmp_path / "all").exists()) == (True, False)
+    done = json.loads(write("own", "--json", "--vendor", pool.vendor.public.fingerprint).stdout)
+    assert [use["feature"] for use in done["statement"]["features"]] == ["cad"]
+    assert "a directory for each" in write("own", "--vendor", rival.public.fingerprint).stderr

@@ -17,6 +17,9 @@ from support.virtual.scenario_helpers import (
 from support.virtual.usage_reports import run_job
 
 from licraft.cli.report.command import report as report_command
+from licraft.licensing.codes import make_code, read_code
+from licraft.licensing.keys import generate
+from licraft.licensing.license_file import write_license_file
 from licraft.licensing.statements import read_statements
 from licraft.offline.ticket import parse_ticket
 from licraft.reports.log.log_events import UsageLogReader
@@ -216,6 +219,67 @@ async def test_products_add_up_to_the_units_that_paid_for_them():
         ] == [("mesh", 1, 0.01, 0.21), ("view", 1, 0.02, 0.06)]
         assert statement.gaps[-1].kind == "features_omitted"
         assert (await request(pool, "alpha", features="mesh")).field == "features"
+
+
+async def install_codes(pool, keys, *codes):
+    server = pool.server("alpha")
+    server.license_manager.use_vendor_keys([key.public for key in keys])
+    parsed = [read_code(code, ()) for code in codes]
+    text = write_license_file(None, server.state.license.sequence + 1, parsed)
+    assert not isinstance(await server.admin.change_handlers.install_license(text, True), Problem)
+    await pool.advance(1.0)
+
+
+async def list_features(pool, **parameters):
+    return [use.feature for use in (await get_statement(pool, **parameters)).features]
+
+
+async def test_a_statement_has_the_features_of_one_vendor():
+    own, rival = keys = generate(), generate()
+    codes = [
+        make_code(own, feature="units", count=9, vendor="Acme"),
+        make_code(own, feature="cad", count=9, vendor="Acme"),
+        make_code(rival, feature="sim", count=250),
+        make_code(rival, feature="mesh", paid_with="units", price=1),
+    ]
+    async with InProcessPool(1) as pool:
+        await install_codes(pool, keys, *codes)
+        await pool.checkout("alpha", CheckoutRequest("mesh", client=ClientInfo("m", "ann", "ws1")))
+        for choice in ({}, {"features": "cad\nsim"}, {"vendor": "Acme", "features": "sim"}):
+            refusal = await request(pool, "alpha", **choice)
+            assert f"{rival.public.fingerprint} (mesh, sim)" in refusal.detail
+        assert (await request(pool, "alpha", vendor="Nobody")).field == "vendor"
+        assert await list_features(pool, vendor=rival.public.fingerprint) == ["sim"]
+        cad, units = (await get_statement(pool, vendor="Acme")).features
+        assert (cad.feature, units.peak, units.products) == ("cad", 1, [])
+
+
+async def test_a_removed_feature_stays_its_vendors():
+    own, rival = keys = generate(), generate()
+    cad, cam = (make_code(own, feature=name, count=9) for name in ("cad", "cam"))
+    async with InProcessPool(1) as pool:
+        await install_codes(pool, keys, cad, cam, make_code(rival, feature="sim", count=250))
+        await install_codes(pool, [own], cad)
+        assert [code.feature for code in pool.server("alpha").state.license.codes] == ["cad"]
+        assert (await request(pool, "alpha")).field == "vendor"
+        assert await list_features(pool, vendor=own.public.fingerprint) == ["cad", "cam"]
+        for _ in range(10):  # The pool forgets the first file.
+            await install_codes(pool, [own], cad, make_code(own, feature="cad", count=1))
+        assert "no longer knows the vendor of cam, sim" in (await request(pool, "alpha")).detail
+        assert await list_features(pool, features="cad\ncam") == ["cad", "cam"]
+
+
+async def test_a_vendor_with_a_new_key_is_still_one_vendor():
+    old, new = keys = generate(), generate()
+    codes = [
+        make_code(old, id="a", feature="cad", count=9),
+        make_code(new, feature="cad", count=9, replaces=["a"]),
+        make_code(old, feature="cam", count=1),
+        make_code(new, feature="sim", count=1),
+    ]
+    async with InProcessPool(1) as pool:
+        await install_codes(pool, keys, *codes)
+        assert await list_features(pool) == ["cad", "cam", "sim"]
 
 
 async def test_no_statement_is_signed_for_the_future_or_without_a_quorum():

@@ -10,7 +10,7 @@ import logging
 import os
 import subprocess
 from collections import deque
-from collections.abc import AsyncIterator, Callable, Mapping
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from datetime import date, datetime, timedelta
@@ -23,7 +23,8 @@ from licraft.core.command_outcomes import DenialCode
 from licraft.core.counting.price_schedules import current_prices, group_products
 from licraft.core.counting.site_seats import list_site_seats
 from licraft.core.licenses.license import UNCOUNTED_SEATS
-from licraft.errors import ProposalError
+from licraft.errors import LicenseError, ProposalError
+from licraft.licensing.keys import VendorPublicKey
 from licraft.licensing.statements import sign_statement
 from licraft.reports.log.log_events import CurrentCheckouts
 from licraft.reports.log.log_summary import SINGLE_THREADED_NUMPY
@@ -57,6 +58,7 @@ from licraft.server.usage.report_jobs import (
     SummaryJob,
 )
 from licraft.server.usage.site_log_files import SITES, describe_site_logs, list_site_directories
+from licraft.server.usage.statement_vendors import Vendor, find_vendor, list_readers, list_vendors
 from licraft.server.usage.summary_files import (
     is_disk_nearly_full,
     list_unsummarized_files,
@@ -101,7 +103,15 @@ class _StatementRequest:
 
     month: str
     previous: str
-    features: tuple[str, ...]
+    named: tuple[str, ...]
+    """The features that the caller has named."""
+    vendors: tuple[Vendor, ...]
+    chosen: Vendor | None
+
+    @property
+    def features(self) -> tuple[str, ...]:
+        """The features to include. If there are none, all are included."""
+        return (*self.named, *(self.chosen.features if self.chosen else ()))
 
 
 type _ReportKey = tuple[ReportDateRange | _StatementRequest, int]
@@ -170,7 +180,9 @@ class UsageReportService:
         events: EventStream,
         usage_log: UsageLog,
         check_can_serve: Callable[[], Problem | None],
+        vendor_keys: Callable[[], Sequence[VendorPublicKey]],
     ) -> None:
+        self._vendor_keys = vendor_keys
         self._check_can_serve = check_can_serve
         self._context = context
         self._views = views
@@ -255,7 +267,14 @@ class UsageReportService:
                 "month", f"{month} has not begun: it is {current} (UTC)"
             )
         features = tuple(filter(None, parameters.get("features", "").split("\n")))
-        key = _StatementRequest(month, parameters.get("previous", ""), features), 0
+        state = self._context.state
+        sources = state.license.codes, list(state.past_licenses.texts.values()), self._vendor_keys()
+        vendors = tuple(await asyncio.to_thread(list_vendors, *sources))
+        try:
+            chosen = find_vendor(vendors, name) if (name := parameters.get("vendor")) else None
+        except LicenseError as error:
+            return _invalid_parameter_error("vendor", str(error))
+        key = _StatementRequest(month, parameters.get("previous", ""), features, vendors, chosen), 0
         found = await self._await_report(key)
         if not isinstance(found, tuple):
             self._reports.pop(key, None)  # Whoever asks again may have fixed the cause of a gap.
@@ -418,9 +437,18 @@ class UsageReportService:
     ) -> SignedStatement | Problem:
         state = self._context.state
         known = {*job.licensed, *(use.feature for use in usage.features)}
-        if unknown := [name for name in request.features if name not in known]:
+        if unknown := [name for name in request.named if name not in known]:
             detail = f"the pool has no feature {unknown[0]}; for a product, name what pays for it"
             return _invalid_parameter_error("features", detail)
+        included = [use.feature for use in usage.features]
+        try:
+            readers = list_readers(request.vendors, included, request.features)
+        except LicenseError as error:
+            return _invalid_parameter_error("vendor", str(error))
+        foreign = set[str]().union(*(each.features for each in request.vendors))
+        foreign.difference_update(*(each.features for each in readers))
+        for use in usage.features:  # Another vendor's product may be paid with these units.
+            use.products = [each for each in use.products if each.product not in foreign]
         key = PoolKey(state.secret)
         statement = UsageStatement(
             STATEMENT_VERSION,
