@@ -31,6 +31,7 @@ export function Administrators() {
     </ul>
     ${
       created &&
+      all?.some(({ name }) => name === created.name) &&
       html`<label class="made">
         Token for ${created.name}. Copy it now: it will not be shown again.
         <input readonly value=${created.token} onFocus=${(event) => event.target.select()} />

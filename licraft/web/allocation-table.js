@@ -58,8 +58,8 @@ export function AllocationTable() {
       lastPage > 0 &&
       html`<p class="shown">
         ${formatNumber(first + 1)} to ${formatNumber(first + names.length)} of ${formatCount(matching.length, "feature")}
-        <button disabled=${current === 0} onClick=${() => setPage(current - 1)}>Previous</button>
-        <button disabled=${current === lastPage} onClick=${() => setPage(current + 1)}>Next</button>
+        <button aria-disabled=${current === 0} onClick=${() => setPage(Math.max(0, current - 1))}>Previous</button>
+        <button aria-disabled=${current === lastPage} onClick=${() => setPage(Math.min(lastPage, current + 1))}>Next</button>
       </p>`
     }
   </section>`;

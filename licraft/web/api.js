@@ -46,6 +46,9 @@ export class ApiError extends Error {
   }
 }
 
+/** The text to show for a failed request: the server's explanation, or `otherwise` if there was no response. */
+export const describeError = (error, otherwise = "No server is responding.") => (error instanceof ApiError ? error.message : otherwise);
+
 const bearer = (token) => (token ? { Authorization: `Bearer ${token}` } : {});
 
 export function headers(more = {}) {
@@ -78,6 +81,7 @@ export function pinServer(pool) {
 
 /** Send a request. Repeat it for any server if the load balancer or the pinned server has failed. */
 async function send(path, options) {
+  options.signal?.throwIfAborted();
   const pinned = pinnedPath;
   if (!pinned) return sendOnce(path, options);
   try {

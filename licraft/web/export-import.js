@@ -1,9 +1,8 @@
 // Exports the license, policy and settings as one file, and imports such a file after a preview.
 
-import { ApiError, apiRequest, canChange } from "./api.js";
-import { ChangeForm, openDialog } from "./dialog.js";
+import { ApiError, apiRequest, canChange, describeError } from "./api.js";
+import { ChangeForm, openDialog, usePreview } from "./dialog.js";
 import { downloadJson } from "./download.js";
-import { usePreview } from "./draft.js";
 import { capitalize, formatCount, formatDatesIn, formatList, formatTime } from "./format.js";
 import { html, useState } from "./library.js";
 import { parseLicenseText } from "./license-dialog.js";
@@ -39,7 +38,7 @@ async function exportPool() {
     downloadJson(name, { license: license.text, policy: policy.text, saved });
     showToast({ message: `Exported as ${name}.json.` });
   } catch (error) {
-    showToast({ message: `Export failed: ${error instanceof ApiError ? error.message : "no response"}.`, bad: true });
+    showToast({ message: `Export failed: ${describeError(error)}`, bad: true });
   }
 }
 
@@ -65,20 +64,21 @@ function useImportPlan(file, installed) {
   // A pool that has never had a license can be restored from the file, including offline and booked
   // seats.
   const restores = ready && !installed.license.sequence && file.saved.pool === pool.value.pool;
-  const licensePreview = usePreview("v1/license/preview", license);
+  const licensePreview = usePreview(license && "v1/license/preview", license);
   const unusable = !restores && licensePreview.result?.unusable;
   return {
     restores,
-    settings: { ...usePreview("v1/saved/preview", saved), body: saved },
-    policy: { ...usePreview("v1/policy/preview", policy && JSON.stringify({ text: policy })), body: policy },
+    settings: { ...usePreview(saved && "v1/saved/preview", saved), body: saved },
+    policy: { ...usePreview(policy && "v1/policy/preview", JSON.stringify({ text: policy })), body: policy },
     license: { ...(unusable ? { error: unusable } : licensePreview), body: license },
   };
 }
 
 /** Apply an import in order: offline and booked seats, policy, license, and then the feature settings. */
-async function applyImport({ restores, settings, policy, license }) {
+async function applyImport({ restores, settings, policy, license }, signal) {
   let hasChanged = false;
   const put = async (part, body) => {
+    if (hasChanged && signal.aborted) throw new ApiError(409, { detail: "The import was canceled after a part of the file had been imported." });
     try {
       const response = await apiRequest(`v1/${part}`, { method: "PUT", body, ...LONG_TIMEOUT });
       hasChanged = true;
@@ -112,7 +112,7 @@ function ImportDialog() {
   const result = tried && plan.settings.result;
   const changes = result && (plan.restores || result.changes.length > 0 || plan.policy.result || plan.license.result);
   const dangerous = plan.license.result?.fewer || plan.policy.result?.rules.some((rule) => rule.refused.length);
-  return html`<${ChangeForm} title="Import" submitLabel=${changes && "Import"} dangerous=${dangerous} onConfirm=${() => applyImport(plan)}>
+  return html`<${ChangeForm} title="Import" submitLabel=${changes && "Import"} dangerous=${dangerous} onConfirm=${(_, signal) => applyImport(plan, signal)}>
     <label class="file editor">
       File exported from this web UI
       <input type="file" accept=".json,application/json" onChange=${async ({ target }) => setFile(target.files[0] && (await readFile(target.files[0])))} />

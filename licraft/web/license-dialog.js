@@ -1,10 +1,9 @@
 // The dialog that installs a license file or adds license codes, after a preview of the changes.
 
-import { ApiError, apiRequest, canSeeLicenseAndPolicy } from "./api.js";
-import { ChangeForm, openDialog } from "./dialog.js";
-import { dropDraft, useDraft, usePreview } from "./draft.js";
+import { apiRequest, canSeeLicenseAndPolicy } from "./api.js";
+import { ChangeForm, dropDraft, openDialog, useDraft, usePreview } from "./dialog.js";
 import { formatCount, formatDate, formatDatesIn, formatList, formatQuotesIn } from "./format.js";
-import { html, useEffect, useState } from "./library.js";
+import { html } from "./library.js";
 import { LoadStatus, useResource } from "./polling.js";
 import { describeCode, formatPrice, priceTerms } from "./products.js";
 import { usedSeats } from "./seat-counts.js";
@@ -57,21 +56,14 @@ const PreviewLines = ({ preview }) =>
 export const openRollbackDialog = () => openDialog(() => html`<${RollbackDialog} />`);
 
 function RollbackDialog() {
-  const [{ result, error }, setPreview] = useState({});
-  // The preview is read once, so that a retry cannot undo a rollback whose response was lost.
-  useEffect(() => {
-    apiRequest("v1/license/rollback", { timeoutMs: 30_000 }).then(
-      (found) => setPreview({ result: found }),
-      (fault) => setPreview({ error: fault instanceof ApiError ? fault.message : "No server is responding." }),
-    );
-  }, []);
+  const preview = usePreview("v1/license/rollback");
+  const { result } = preview;
   const onConfirm = async () => {
     const { sequence } = await apiRequest("v1/license/rollback", { method: "POST", body: { to: result.to }, timeoutMs: 30_000 });
     return { message: `The codes of file ${result.to} are installed again, as file ${sequence}.` };
   };
-  return html`<${ChangeForm} title="Roll back the license" submitLabel=${result && `Roll back to file ${result.to}`} dangerous=${result?.changes.fewer} onConfirm=${onConfirm}>
+  return html`<${ChangeForm} title="Roll back the license" preview=${preview} submitLabel=${result && `Roll back to file ${result.to}`} dangerous=${result?.changes.fewer} onConfirm=${onConfirm}>
     <p>This installs the codes that the pool had before the last change of its license.</p>
-    ${error && html`<p class="wait">${error}</p>`}
     <${PreviewLines} preview=${result?.changes} />
   <//>`;
 }
@@ -92,7 +84,7 @@ function LicenseDialog() {
   // The server recognizes a wrong file by its beginning. A private key is never uploaded.
   const withoutFile = isOtherFile ? text.slice(0, SAMPLE_CHARS) : codes.map(({ code }) => code).join("\n");
   const clean = sequence === null ? withoutFile : text;
-  const preview = usePreview("v1/license/preview", clean);
+  const preview = usePreview(clean && "v1/license/preview", clean);
   const isRecognized = isOtherFile && /this is .*, not a license/i.test(preview.error);
   const known = new Set(installed?.codes.map((code) => code.id));
   const given = new Set(codes.map((code) => code.id));
@@ -113,8 +105,7 @@ function LicenseDialog() {
       message: isAddition ? `Added ${added}.` : `License file ${sequence} is installed.`,
     };
   };
-  const ready =
-    installed && (preview.result || preview.error) && (!isAddition || more.length > 0);
+  const ready = installed && preview.result && (!isAddition || more.length > 0);
   const fewer = preview.result?.fewer || Boolean(unusable);
   const submitLabel = !isAddition ? `Install file ${sequence}` : `Add ${formatCount(more.length, "code")}`;
   return html`<${ChangeForm} title="Install license" submitLabel=${ready && (fewer ? `${submitLabel} anyway` : submitLabel)} dangerous=${fewer} onConfirm=${onConfirm}>

@@ -47,7 +47,7 @@ function CheckButton({ vendor }) {
     }
     setBusy(false);
   };
-  return html`<button class="end" disabled=${busy} onClick=${check}>${busy ? "Checking…" : "Check now"}</button>`;
+  return html`<button class="end" aria-disabled=${busy} onClick=${busy ? null : check}>${busy ? "Checking…" : "Check now"}</button>`;
 }
 
 function confirmAccept(vendor, held) {

@@ -91,10 +91,13 @@ function columns(feature) {
 }
 
 /** Assign users in order. After a failure, the error says how far it got. */
-async function assignAll(feature, users) {
+async function assignAll(feature, users, signal) {
   const changes = [];
   try {
-    for (const user of users) changes.push(await assign(feature, user));
+    for (const user of users) {
+      if (signal.aborted) throw new ApiError(409, { detail: changes.length ? "The rest was canceled." : "Canceled. No user was added." });
+      changes.push(await assign(feature, user));
+    }
   } catch (error) {
     if (error instanceof ApiError && changes.length) error.message = `Added the first ${changes.length} of ${users.length} users. ${error.message}`;
     throw error;
@@ -110,12 +113,12 @@ function describeAdded(feature, changes) {
 }
 
 function openAddDialog(feature, removedUser = "") {
-  const onConfirm = async ({ user: { value: text } }) => {
+  const onConfirm = async ({ user: { value: text } }, signal) => {
     const badLine = text.split("\n").findIndex((line) => line.includes("\ufffd")) + 1;
     if (badLine && text !== removedUser)
       throw new ApiError(400, { detail: `Line ${badLine} is not UTF-8 text. Save the file as UTF-8 (in Excel, as "CSV UTF-8").` });
     const { users } = text === removedUser ? { users: [text] } : await apiRequest("v1/named-users/parse", { method: "POST", body: { text } });
-    return { message: describeAdded(feature, await assignAll(feature, users)) };
+    return { message: describeAdded(feature, await assignAll(feature, users, signal)) };
   };
   const loadFile = async ({ target }) => {
     if (target.files[0]) target.form.elements.user.value = await readTextFile(target.files[0]);

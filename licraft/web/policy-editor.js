@@ -1,8 +1,7 @@
 // The policy editor. Before installing, it shows which current holders the new policy would deny.
 
 import { apiRequest } from "./api.js";
-import { ChangeForm, openDialog } from "./dialog.js";
-import { dropDraft, useDraft, usePreview } from "./draft.js";
+import { ChangeForm, dropDraft, openDialog, useDraft, usePreview } from "./dialog.js";
 import { formatCount, formatList } from "./format.js";
 import { html, useRef } from "./library.js";
 import { pool } from "./state.js";

@@ -36,8 +36,9 @@ export function confirmRevoke(checkout) {
   const what = describeSeats(checkout);
   // The other checkouts of a leveled group may still need the units.
   const freed = checkout.product ? "any units that this frees" : `the ${seats > 1 ? "seats" : "seat"}`;
-  const onConfirm = async () => {
+  const onConfirm = async (_, signal) => {
     const queue = await apiRequest(`v1/queue?${queryWithSites({ feature })}`);
+    signal.throwIfAborted();
     if (!(await revoke(id))) return { message: `The checkout of ${who} had already ended.` };
     const next = queue.waiting.find(competesForSeats)?.client.user;
     return { message: `Revoked ${what} from ${who}.${next ? ` Next in the queue: ${next}.` : ""}` };
@@ -60,10 +61,11 @@ function RevokeAllDialog({ field, name }) {
   const resource = useResource(`v1/authorizations?${queryWithSites({ search: name })}`, () => false);
   const [left, setLeft] = useState(0);
   const all = resource.result?.authorizations.filter((item) => item.client[field] === name) ?? [];
-  const onConfirm = async () => {
+  const onConfirm = async (_, signal) => {
     const revoked = [];
     try {
       for (const [at, item] of all.entries()) {
+        if (signal.aborted) return { message: `Canceled after revoking ${formatRequested(revoked)} from ${name}. ${formatCount(all.length - at, "checkout")} not revoked.` };
         setLeft(all.length - at);
         if (await revoke(item.id)) revoked.push(item);
       }

@@ -3,6 +3,7 @@
 import { ApiError, apiRequest } from "./api.js";
 import { ChangeForm, NO_CHANGE, openDialog } from "./dialog.js";
 import { downloadFile } from "./download.js";
+import { formatList } from "./format.js";
 import { html, useState } from "./library.js";
 import { viewUrl } from "./router.js";
 import { featureNames, pool } from "./state.js";
@@ -19,7 +20,7 @@ const inputError = (detail) => new ApiError(400, { detail });
 
 /** The fields for a floor, a cap and a lease time. If it `inherits`, an empty field means the site's default. */
 function LimitFields({ limits: { floor, cap, lease } = {}, inherits = false }) {
-  const unit = lease ? Object.keys(UNITS_S).find((name) => lease % UNITS_S[name] === 0) : "hours";
+  const unit = lease ? (Object.keys(UNITS_S).find((name) => lease % UNITS_S[name] === 0) ?? "seconds") : "hours";
   const field = (label, name, value, usual, max) =>
     html`<label>${label}<input type="number" name=${name} min="0" max=${max} defaultValue=${value ?? ""} placeholder=${inherits ? "default" : usual} /></label>`;
   return html`<div class="pairs">
@@ -35,7 +36,10 @@ function LimitFields({ limits: { floor, cap, lease } = {}, inherits = false }) {
 
 function readLimits({ floor, cap, lease, unit }) {
   const read = ({ value }, factor = 1) => (value === "" ? null : Number(value) * factor);
-  const limits = { floor: read(floor), cap: read(cap), lease: read(lease, UNITS_S[unit.value]) };
+  return { floor: read(floor), cap: read(cap), lease: read(lease, UNITS_S[unit.value]) };
+}
+
+function checkLimits(limits) {
   if (limits.lease !== null && (limits.lease < MIN_LEASE_S || limits.lease > MAX_LEASE_S)) {
     throw inputError("The lease time must be between 10 seconds and 30 days.");
   }
@@ -64,7 +68,7 @@ export function openAddSiteDialog(revoked) {
     const name = fields.site.value.trim();
     if (!NAME.test(name)) throw inputError("A site's name has only ASCII letters, digits and . _ -, and begins with a letter or digit.");
     const ca = fields.ca?.files[0] && (await readCertificates(fields.ca.files[0]));
-    const defaults = readLimits(fields);
+    const defaults = checkLimits(readLimits(fields));
     const isSet = revoked || Object.values(defaults).some((each) => each !== null);
     const file = await apiRequest(sitePath(name), { method: "POST", body: isSet ? { defaults } : {} });
     downloadFile(`${name}.site`, "application/octet-stream", JSON.stringify({ ...file, ca }, null, 2), "\n");
@@ -86,24 +90,35 @@ export const openLimitsDialog = (site) => openDialog(() => html`<${LimitsDialog}
 
 function LimitsDialog({ site: { name, defaults, limits } }) {
   const [feature, setFeature] = useState("");
-  const before = feature ? (new Map(Object.entries(limits)).get(feature) ?? {}) : defaults;
-  const put = (values) =>
-    apiRequest(`${sitePath(name)}/limits`, { method: "PUT", body: feature ? { features: { [feature]: values } } : { defaults: values } });
-  const onConfirm = async (fields) => {
-    const values = readLimits(fields);
-    if (Object.entries(values).every(([limit, value]) => value === (before[limit] ?? null))) return NO_CHANGE;
+  // The limits that were entered for the features that are not selected.
+  const [entered, setEntered] = useState(new Map());
+  const before = (each) => (each ? (new Map(Object.entries(limits)).get(each) ?? {}) : defaults);
+  const withSelected = (fields) => new Map(entered).set(feature, readLimits(fields));
+  const select = ({ target }) => {
+    setEntered(withSelected(target.form.elements));
+    setFeature(target.value);
+  };
+  const put = (changes, signal) => {
+    const { "": forAll, ...features } = Object.fromEntries(changes);
+    return apiRequest(`${sitePath(name)}/limits`, { method: "PUT", body: { defaults: forAll, features }, signal });
+  };
+  const onConfirm = async (fields, signal) => {
+    const changes = [...withSelected(fields)].filter(([each, values]) => Object.entries(values).some(([limit, value]) => value !== (before(each)[limit] ?? null)));
+    if (!changes.length) return NO_CHANGE;
+    for (const [, values] of changes) checkLimits(values);
     const known = await listExceptions(name);
-    const notes = await listNewExceptions(name, (await put(values)).index, known);
-    return { message: `Changed the limits of ${name}${feature && ` for ${feature}`}.`, notes, undo: () => put(before) };
+    const notes = await listNewExceptions(name, (await put(changes, signal)).index, known);
+    const which = changes.some(([each]) => each) ? ` for ${formatList(changes.map(([each]) => each || "all features"))}` : "";
+    return { message: `Changed the limits of ${name}${which}.`, notes, undo: () => put(changes.map(([each]) => [each, before(each)])) };
   };
   return html`<${ChangeForm} title=${`Limits of ${name}`} submitLabel="Save" onConfirm=${onConfirm}>
     <label>
       Feature
-      <select value=${feature} onChange=${(event) => setFeature(event.target.value)}>
+      <select value=${feature} onChange=${select}>
         <option value="">Default for all features</option>
         ${[...new Set([...featureNames.value, ...Object.keys(limits)])].sort().map((each) => html`<option value=${each}>${each}</option>`)}
       </select>
     </label>
-    <${LimitFields} key=${feature} limits=${before} inherits=${Boolean(feature)} />
+    <${LimitFields} key=${feature} limits=${entered.get(feature) ?? before(feature)} inherits=${Boolean(feature)} />
   <//>`;
 }

@@ -90,19 +90,18 @@ function VendorField() {
 
 function StatementDialog() {
   const [progress, setProgress] = useState(null);
-  const onConfirm = async (fields) => {
+  const onConfirm = async (fields, signal) => {
     const [month, file] = [fields.month.value, fields.previous.files[0]];
     const features = fields.features.value.split("\n").map((line) => line.trim()).filter(Boolean).join("\n");
     const previous = file && (await readPreviousHash(file, month));
     const vendor = fields.vendor?.value;
     const query = new URLSearchParams({ month, ...(vendor && { vendor }), ...(previous && { previous }), ...(features && { features }) });
-    while (fields.month.isConnected) {
-      const response = await apiRequest(`v1/usage/statement?${query}`, { timeoutMs: TIMEOUT_MS }).finally(() => setProgress(null));
-      if (response.statement && fields.month.isConnected) return saveStatement(response);
+    for (;;) {
+      const response = await apiRequest(`v1/usage/statement?${query}`, { signal, timeoutMs: TIMEOUT_MS }).finally(() => setProgress(null));
+      if (response.statement && !signal.aborted) return saveStatement(response);
       setProgress(response.done);
       await sleep(POLL_MS);
     }
-    throw new Error("canceled"); // Returning would close whichever dialog is open now.
   };
   return html`<${ChangeForm} title="Usage statement" submitLabel="Download" onConfirm=${onConfirm} allowAnyone=${canAudit()}>
     <p>A signed summary of one month's usage for your vendor, without user or host names. Send only one statement per month.</p>
