@@ -403,7 +403,7 @@ class ClientComponents:
         self.referrals = ParentReferrals(
             responses, policy_evaluator, license_manager, activity.denials
         )
-        self.multi_feature = MultiFeatureHandler(checkouts, grants, admission, responses, retries)
+        self.multi_feature = MultiFeatureHandler(checkouts, admission, responses, retries)
         self.offline = OfflineCheckoutHandler(
             context,
             grants,
@@ -451,7 +451,7 @@ class SiteComponents:
         self.link = ParentLink(
             context, leased_seats, clients.policy_evaluator, self.parent_client, planner
         )
-        self.catalogs = catalogs = CatalogCache(context, license_manager)
+        catalogs = CatalogCache(context, license_manager)
         self.gateway = gateway = SiteGateway(context, responses, proof_signer)
         reserved = ReservationGuard(
             context, clients.policy_evaluator, grants.wait_queue.quota_waiters
@@ -640,7 +640,6 @@ class AdminComponents:
         clients.checkouts.name_holders = holders.name_users
         self.dry_run = CheckoutDryRun(
             context,
-            lease,
             grants,
             ledger_sync,
             responses,
@@ -648,7 +647,8 @@ class AdminComponents:
             self.queue,
             clients.quota_claimer,
             clients.admission,
-            clients.acquirer,
+            clients.acquirer.wait_evaluator,
+            clients.acquirer.remote_seats,
             holders,
             RemoteSeatEstimator(
                 context, leased_seats, clients.code_selector, clients.demand_publisher

@@ -23,7 +23,6 @@ from licraft.server.checkout.model.id_generator import IdGenerator
 from licraft.server.checkout.model.responses import ResponseBuilder
 from licraft.server.checkout.model.seat_request import SeatRequest, request_own_seats
 from licraft.server.checkout.retries import RetryResolver
-from licraft.server.seats.grants import GrantManager
 from licraft.server.seats.token_fields import client_fields
 
 type CheckoutsResult = tuple[int, CheckoutsAnswer | Problem]
@@ -34,7 +33,6 @@ class MultiFeatureHandler:
     """Handles checkout requests that cover several features."""
 
     _checkouts: CheckoutHandler
-    _grants: GrantManager
     _admission: AdmissionController
     _responses: ResponseBuilder
     _retries: RetryResolver

@@ -3,6 +3,7 @@
 import asyncio
 from bisect import bisect_left
 from collections.abc import Iterable
+from dataclasses import dataclass
 from difflib import get_close_matches
 from itertools import chain, islice
 
@@ -32,9 +33,9 @@ from licraft.schema.problems import PRODUCT_CAP, Problem
 from licraft.server.admin.queue.pool_queue import PoolQueue
 from licraft.server.admin.views.denial_holders import DenialHolders
 from licraft.server.admin.views.pool_views import PoolViews
-from licraft.server.checkout.acquisition.acquire import SeatAcquirer
 from licraft.server.checkout.acquisition.admission import AdmissionController
-from licraft.server.checkout.acquisition.wait_evaluator import list_needed_seats
+from licraft.server.checkout.acquisition.remote_seats import RemoteSeatBroker
+from licraft.server.checkout.acquisition.wait_evaluator import WaitEvaluator, list_needed_seats
 from licraft.server.checkout.eligibility.named_users import find_place
 from licraft.server.checkout.model.denial_helpers import suggest_remedy
 from licraft.server.checkout.model.grant_plan import DEFAULT_OPTIONS, GrantKind, GrantPlan
@@ -43,7 +44,6 @@ from licraft.server.checkout.model.seat_request import SeatRequest, request_own_
 from licraft.server.checkout.quotas.product_quotas import restate_for_product
 from licraft.server.checkout.quotas.quota_check import deny_for_earlier_requests
 from licraft.server.checkout.quotas.quota_claimer import QuotaClaimer
-from licraft.server.consensus.server_lease import ServerLease
 from licraft.server.context import ServerContext
 from licraft.server.health.checks import HealthChecks
 from licraft.server.seats.grants import GrantManager
@@ -65,39 +65,23 @@ _ELECTION_S = 1.5
 _POLL_INTERVAL_S = 0.02
 
 
+@dataclass(eq=False, repr=False)
 class CheckoutDryRun:
     """Handler that simulates a non-waiting checkout, step by step, without granting any seats."""
 
-    def __init__(
-        self,
-        context: ServerContext,
-        lease: ServerLease,
-        grants: GrantManager,
-        ledger_sync: LedgerSync,
-        responses: ResponseBuilder,
-        views: PoolViews,
-        queue: PoolQueue,
-        quota_claimer: QuotaClaimer,
-        admission: AdmissionController,
-        acquirer: SeatAcquirer,
-        holders: DenialHolders,
-        other_pools: RemoteSeatEstimator,
-        health_checks: HealthChecks,
-    ) -> None:
-        self._health_checks = health_checks
-        self._other_pools = other_pools
-        self._holders = holders
-        self._context = context
-        self._lease = lease
-        self._grants = grants
-        self._ledger_sync = ledger_sync
-        self._responses = responses
-        self._views = views
-        self._queue = queue
-        self._wait_evaluator = acquirer.wait_evaluator
-        self._remote_seats = acquirer.remote_seats
-        self._quota_claimer = quota_claimer
-        self._admission = admission
+    _context: ServerContext
+    _grants: GrantManager
+    _ledger_sync: LedgerSync
+    _responses: ResponseBuilder
+    _views: PoolViews
+    _queue: PoolQueue
+    _quota_claimer: QuotaClaimer
+    _admission: AdmissionController
+    _wait_evaluator: WaitEvaluator
+    _remote_seats: RemoteSeatBroker
+    _holders: DenialHolders
+    _other_pools: RemoteSeatEstimator
+    _health_checks: HealthChecks
 
     async def check(
         self,
