@@ -97,7 +97,7 @@ def request(pool_options: PoolOptions) -> None:
     `backup`, which may be empty.
 
     \b
-    licraft license request --server http://alpha:7700 > request.txt
+    licraft license request --server https://alpha:7700 > request.txt
     """
     from licraft.licensing.pool_history import format_history_lines
 
@@ -635,7 +635,7 @@ def set_clock(pool_options: PoolOptions) -> None:
     `set_back` and `ahead`.
 
     \b
-    licraft license set-clock --server http://alpha:7700
+    licraft license set-clock --server https://alpha:7700
     """
     with pool_options.create_client() as client:
         answer = client.set_clock()

@@ -256,7 +256,7 @@ def cli() -> None:
     Examples:
     licraft demo                           try a whole pool on this machine
     sudo licraft setup                     install a license server
-    licraft status --server http://alpha:7700
+    licraft status --server https://alpha:7700
     licraft exec cad --wait 60 -- simulate model.inp
 
     Commands use the pool that `licraft connect` has installed. To name another, use --dir or

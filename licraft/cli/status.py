@@ -79,7 +79,7 @@ def status(pool_options: PoolOptions) -> None:
 
     \b
     licraft status
-    licraft status --server http://alpha:7700 --json
+    licraft status --server https://alpha:7700 --json
     """
     try:
         print_status(pool_options)

@@ -217,6 +217,18 @@ def require_empty_directory(directory: Path) -> Iterator[None]:
         raise SettingsError(str(directory), [f"cannot be written: {error.strerror}"]) from error
 
 
+def needs_https(directory: Path, new: PlannedServer, others: Sequence[ListedServer]) -> bool:
+    """Return whether a joining server gets an HTTPS certificate from the pool's CA.
+
+    It does if the others have one, or if it is the first that clients reach over a network.
+    """
+    urls = {other.name: parse_server_url(other.api) for other in others}
+    if not is_loopback(new.host) and all(is_loopback(url.host) for url in urls.values()):
+        return True
+    secure = (name for name, url in urls.items() if url.scheme == "https")
+    return any((directory / f"{name}-https.crt").exists() for name in secure)
+
+
 def write_joining_server(
     directory: Path,
     pool: str,

@@ -92,7 +92,13 @@ RISKS = {
     "checkout": [Safe("takes seats")],
     "connect": [Safe("replaces the same pool's connection file")],
     "demo": [Safe("creates or restarts a demo pool on loopback")],
-    "deploy": [EDITS],
+    "deploy": [
+        EDITS,
+        Protects(
+            "the seats when the servers' URLs change",
+            "docs/test_deploying.py::test_a_machine_that_is_not_reached_holds_up_restarts_but_no_token",
+        ),
+    ],
     "exec": [
         Protects(
             "every feature before `--`",
@@ -277,7 +283,8 @@ RISKS = {
             "displace a connected pool",
             "--replace",
             "scenario/sites/test_site_mistakes.py::test_a_duplicate_is_refused_even_in_a_later_outage",
-        )
+        ),
+        Protects("the options of an earlier join", SITE),
     ],
     "site leave": [Refuses("stop granting seats", "--yes", SITE)],
     "site list": [READS],

@@ -114,7 +114,7 @@ def restore(
 
     \b
     licraft pool restore acme.tgz --into pool
-    licraft pool restore acme.tgz --server http://10.0.0.11:7700
+    licraft pool restore acme.tgz --server https://10.0.0.11:7700
     """
     if now and ttl_s is not None:
         raise click.UsageError("--now skips the wait that --ttl extends: give only one of them")

@@ -98,12 +98,11 @@ def add(pool_options: PoolOptions, name: str, address: str, directory: Path, wit
     NAME may be the name of a removed server. The new server then needs an empty data directory. If
     the removal is still in progress, the command waits for it.
 
-    The default token is admin.token in the pool directory. If the other servers have certificates
-    from `licraft server certificate`, the new one uses HTTPS too. JSON fields: `name`, `state` and
-    `index`.
+    The default token is admin.token in the pool directory. The new server uses HTTPS if the others
+    do, or if it is the first that is not on loopback. JSON fields: `name`, `state` and `index`.
 
     \b
-    licraft server add delta 10.0.0.4:7700:7800 --dir pool --server http://10.0.0.1:7700
+    licraft server add delta 10.0.0.4:7700:7800 --dir pool
     """
     from licraft.cli.common.terminal.next_steps import (
         licraft_shell_command,
@@ -111,7 +110,12 @@ def add(pool_options: PoolOptions, name: str, address: str, directory: Path, wit
         quote_path,
     )
     from licraft.provisioning.external_certificates import list_external_settings
-    from licraft.provisioning.pool_files import ListedServer, parse_server, write_joining_server
+    from licraft.provisioning.pool_files import (
+        ListedServer,
+        needs_https,
+        parse_server,
+        write_joining_server,
+    )
 
     try:
         planned = parse_server(f"{name}={address}")
@@ -129,14 +133,9 @@ def add(pool_options: PoolOptions, name: str, address: str, directory: Path, wit
             for s in seen.servers
             if s.name != name and s.state != "removing"
         )
-        # The new server uses HTTPS if the others do so themselves, not only through a proxy.
         external = list_external_settings(directory)
-        https = (s for s in present if s.api.startswith("https:"))
-        planned = replace(
-            planned,
-            https="api.tls" in external
-            or any((directory / f"{s.name}-https.crt").exists() for s in https),
-        )
+        https = "api.tls" in external or needs_https(directory, planned, present)
+        planned = replace(planned, https=https)
         if len(present) > 1 and len(urls := {s.api for s in present}) == 1:
             planned = replace(planned, shared_api_url=urls.pop())
         now = datetime.now(UTC)

@@ -59,7 +59,7 @@ def site() -> None:
 
     \b
     licraft site add lyon --lease 72h > lyon.site
-    licraft site join lyon.site --server http://lyon1:7700
+    licraft site join lyon.site --server https://lyon1:7700
     """
 
 

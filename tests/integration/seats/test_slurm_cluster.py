@@ -88,8 +88,8 @@ licraft deploy --dir pool
 licraft vendor code --key vendor/vendor.key --feature cad --count 6 > cad.code
 licraft vendor file --pool acme --sequence 1 cad.code > cad.lic
 licraft license install cad.lic --token-file pool/admin.token
-cp pool/client.token .
-install -o ann client.token /home/ann
+cp pool/client.token pool/ca.crt .
+install -o ann client.token ca.crt /home/ann
 """
 
 
@@ -98,7 +98,7 @@ def find_recipe(page, words):
     text = (ROOT / "docs" / page).read_text(encoding="utf-8")
     blocks = re.findall(r"(?m)^( *)\.\. code-block:: text\n\n((?:\1   .*\n)+)", text)
     (found,) = (textwrap.dedent(block) for _, block in blocks if words in block)
-    return found
+    return found.replace("https://", "http://")  # The pool here is on loopback.
 
 
 def build_image(podman, folder, package):

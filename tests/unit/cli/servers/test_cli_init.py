@@ -24,6 +24,7 @@ from licraft.provisioning.pool_files import (
     DEFAULT_SERVER_NAMES,
     PlannedPool,
     PlannedServer,
+    needs_https,
     parse_server,
     plan_local_servers,
     write_joining_server,
@@ -70,6 +71,21 @@ def test_tokens_cross_a_network_unencrypted_only_on_request(tmp_path, options, s
     for settings in all_settings(tmp_path).values():
         assert {each.api.partition(":")[0] for each in settings.servers} == {scheme}
         assert bool(settings.api.tls) == (scheme == "https")
+
+
+@pytest.mark.parametrize(
+    ("options", "host", "https"),
+    [
+        ("--server a=10.0.0.11", "10.0.0.12", True),
+        ("--server a=10.0.0.11 --http", "10.0.0.12", False),
+        ("--servers 1", "10.0.0.12", True),
+        ("--servers 1", "127.0.0.1", False),
+    ],
+)
+def test_a_joining_server_uses_http_only_on_loopback_or_on_request(tmp_path, options, host, https):
+    run(tmp_path, *options.split())
+    (settings,) = all_settings(tmp_path).values()
+    assert needs_https(tmp_path, PlannedServer("b", host, 1, 2), settings.servers) == https
 
 
 def test_witness_gets_the_setting_and_is_not_suggested_to_clients(tmp_path):
