@@ -298,7 +298,7 @@ def test_scale_down_that_times_out_returns_drained_servers_to_service(monkeypatc
     seconds = itertools.count()
     clock = SimpleNamespace(monotonic=lambda: next(seconds), sleep=lambda _: None)
     monkeypatch.setattr(scale_down, "time", clock)
-    monkeypatch.setattr(scale_down, "Client", lambda *_: client)
+    monkeypatch.setattr(scale_down, "Client", lambda *_, **__: client)
     monkeypatch.setattr(scale_down, "query_pods", lambda *_: [views.pop() if views else stuck])
     assert not scale_down.ScaleDown(PODS, 3, 4, lambda: "token").run(timeout_s=10)
     assert client.method_calls == [call.drain_server("my-pool-3"), call.undrain_server("my-pool-3")]
