@@ -69,6 +69,10 @@ MOVED_TERMS = Protects(
 RENEWED_TERMS = Protects(
     "a renewed code's terms", f"{SALES}a_narrower_node_locked_renewal_leaves_the_paid_term_alone"
 )
+RENEWED_OPTIONS = Protects(
+    "a renewed code's options",
+    f"{SALES}a_renewal_changes_one_option_and_removes_another_only_on_request",
+)
 KEY = Protects("a printed activation key", f"{PRODUCTS}a_redirected_secret_is_private")
 MACHINE_TOKEN = Protects(
     "the machine's token",
@@ -230,7 +234,12 @@ RISKS = {
             "--replace",
             "integration/monitoring/test_statement_commands.py::"
             "test_statements_are_written_chained_and_verified",
-        )
+        ),
+        Protects(
+            "other vendors' features",
+            "integration/monitoring/test_statement_commands.py::"
+            "test_each_vendor_gets_its_own_statement_and_directory",
+        ),
     ],
     "report usage": [READS],
     "revoke": [Refuses("end checkouts that are not named by ID", "--yes", ENDING)],
@@ -339,13 +348,20 @@ RISKS = {
         )
     ],
     "vendor activation replace": [Safe("ends the named order's old key"), KEY],
-    "vendor activation sell": [KEY],
+    "vendor activation sell": [
+        Refuses(
+            "give a lifetime key an end",
+            "--yes",
+            f"{ORDERS}a_length_does_not_end_a_lifetime_key_unasked",
+        ),
+        KEY,
+    ],
     "vendor activation serve": [Safe("runs the service")],
     "vendor activation token": [
         Refuses("lock out the shop", "--yes", f"{ORDERS}the_shop_api_needs_the_current_token"),
         Protects("the printed token", KEY.test),
     ],
-    "vendor code": [UNBOUND, MOVED_TERMS],
+    "vendor code": [UNBOUND, MOVED_TERMS, RENEWED_TERMS, RENEWED_OPTIONS],
     "vendor deliver": [Safe("rewrites the customers' files from the register")],
     "vendor file": [READS],
     "vendor inspect": [READS],
@@ -356,7 +372,7 @@ RISKS = {
     "vendor record": [Safe("adds to the register")],
     "vendor reissue": [Safe("signs the same terms with the named key")],
     "vendor renew": [RENEWED_TERMS],
-    "vendor sign": [UNBOUND, MOVED_TERMS],
+    "vendor sign": [UNBOUND, MOVED_TERMS, RENEWED_OPTIONS],
     "vendor updates-url": [Safe("sets the address in vendor.pub")],
     "vendor upgrade": [Safe("signs the same terms for the named version")],
     "vendor verify": [READS],
