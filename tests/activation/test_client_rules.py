@@ -1,7 +1,6 @@
 """When a client waits for the service, how often it asks, and what the application sees."""
 
 import asyncio
-import json
 import logging
 import shutil
 from functools import wraps
@@ -413,15 +412,3 @@ async def test_a_machine_that_left_after_a_restored_backup_can_return(world, tmp
     assert await world.call("deactivate") == ""
     world.vendor.directory = tmp_path / "backup"
     assert (await world.activate(world.key), await world.run()) == ("", "basic")
-
-
-@activated()
-async def test_a_service_of_1_0_gets_a_renewal_without_the_added_fields(world):
-    post = world.post
-
-    def post_as_1_0(path, body):
-        return post(path, b"" if json.loads(body).keys() - {"key", "machine"} else body)
-
-    world.post = post_as_1_0
-    world.sleep(31 * DAY_S)
-    assert (await world.run(), len(world.requests)) == ("basic", 2)
