@@ -200,7 +200,14 @@ RISKS = {
         )
     ],
     "pool connection": [Protects("the printed administrator's token", SECRETS)],
-    "pool restore": [Safe("fills an empty directory, or a pool without a license")],
+    "pool restore": [
+        Refuses(
+            "bring back files that a surviving directory has replaced",
+            "--yes",
+            "integration/backups/test_backups.py::"
+            "test_restore_drops_the_files_of_a_surviving_directory_only_if_told_to",
+        )
+    ],
     "pool save": [
         Refuses(
             "overwrite a later backup, or another pool's",
