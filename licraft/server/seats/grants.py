@@ -202,7 +202,8 @@ class GrantManager:
         if queue.is_resuming:
             return 0
         in_use = self.ledger.in_use.get(queue.feature, 0)
-        return max(0, queue.allocation - in_use - queue.set_aside - queue.placeholder_seats)
+        seats = queue.allocation - in_use - queue.set_aside - queue.placeholder_seats
+        return seats if seats > 0 else 0  # Every checkout gets here, and `max` is slower.
 
     def grantable_seats_at(self, queue: FeatureQueue, order: QueueOrder) -> int:
         """Return the grantable seats plus those that are kept for requests from `order` on."""
@@ -604,7 +605,7 @@ class GrantManager:
         If so, a new checkout must not reuse the id, or it would be confused with the one that
         moved.
         """
-        me = self.state.servers.get(self._server)
+        me = self._replicated.state.servers.get(self._server)
         return self.ledger.is_being_handed_over(id) or (me is not None and id in me.moved_checkouts)
 
     def choose_checkout_id(self, id: str, feature: str, count: int, client: ClientIdentity) -> str:

@@ -236,7 +236,10 @@ class AdmissionController:
         grants = self._grants
         sharing = self._seat_modes.sharing
         lost = options.lost
-        is_ending = id in self._seat_modes.revoker.pending or self._seat_modes.ends.has_ended(id)
+        ends = self._seat_modes.ends
+        is_ending = id in self._seat_modes.revoker.pending or (
+            id in ends.by_id and ends.has_ended(id)
+        )
         if lost is None and is_ending:
             detail = "the earlier checkout with this id is still being revoked: try again"
             return Problem(503, DenialCode.NO_QUORUM, detail, retry_after=0.1)
