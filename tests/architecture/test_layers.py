@@ -78,6 +78,7 @@ SERVER_LAYERS = (
 INNER_LAYERS = {
     "api": "http metrics roles access route_declaration concurrency_limit routes guests"
     " endpoint credentials connection_file openapi",
+    "cli.backup": "archive directory contents usage_log retention cold verification restore_state",
     "cli.common": "terminal connection parameters views",
     "client": "clock tasks typing_compat callbacks argument_validation network proofs checkouts"
     " admin local",
@@ -238,6 +239,14 @@ def test_only_the_replication_package_imports_pysyncobj():
         if any(is_within(name, "pysyncobj") for name in names)
     }
     assert importers == {"replication"}
+
+
+def test_backups_know_only_where_setup_keeps_its_files():
+    """Setup builds on the backup package, which `licraft pool` must be able to use without it."""
+    for importer, names in import_graph().items():
+        if is_within(importer, "licraft.cli.backup"):
+            used = {name for name in names if is_within(name, "licraft.cli.setup")}
+            assert used <= {"licraft.cli.setup.layout"}, importer
 
 
 @pytest.mark.parametrize("directory", ["licraft", "tests", "benchmarks"])

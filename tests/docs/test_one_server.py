@@ -228,7 +228,7 @@ def test_a_pip_installation_renews_its_certificate_and_restores(machines, vendor
     office.run("umask 077; sudo venv/bin/licraft setup --vendor-key vendor.pub --address office")
     buy_license(office, vendor, 1)
     follow(office, "2. Install the license")
-    assert "address has changed" in office.run("sudo licraft setup --address 10.0.0.11")
+    assert "address has changed" in office.run("sudo licraft setup --address 10.0.0.11 --yes")
     with run_application(connect_desktop(office, tmp_path / "desktop"), vendor, office.enter):
         office.run("sudo licraft deploy")
 

@@ -25,8 +25,7 @@ from licraft.cli.common.terminal.errors import CommandError
 from licraft.cli.common.terminal.output import print_message
 from licraft.cli.deploy import own_files
 from licraft.cli.deploy.release import parse_checksums
-from licraft.cli.setup.installers import copy_data
-from licraft.cli.setup.layout import read_own_server, stage_directory
+from licraft.cli.setup.layout import copy_data, read_own_server, stage_directory
 from licraft.core.pool.state import PoolState
 from licraft.errors import LicraftError
 from licraft.provisioning.archive import CHECKSUM_FILE

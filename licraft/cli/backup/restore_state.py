@@ -126,9 +126,11 @@ def _use_backup_credentials(pool_options: PoolOptions, backup: DirectoryBackup) 
     named = [keys.get("tokens.admin", "") for keys in backup.named.values()]
     for name in filter(backup.get_content, ["admin.token", *named]):
         data = backup.get_content(name)
-        pool_options.given_token = pool_options.given_token or next(
-            iter(parse_access_tokens(decode_text(data, name, len(data)), name)), None
-        )
+        tokens = parse_access_tokens(decode_text(data, name, len(data)), name)
+        if tokens and not pool_options.given_token:
+            pool_options.given_token = tokens[0]
+            if pool_options.given_urls:  # LICRAFT_SERVERS may be left over from another pool.
+                pool_options.is_token_unverified = True
     for name in filter(backup.get_content, CA_FILE_NAMES):
         pool_options.trust_ca(backup.get_content(name))
 

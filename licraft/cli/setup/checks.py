@@ -25,13 +25,18 @@ def require_disk_space(directories: Iterable[Path]) -> None:
             )
 
 
-def require_started_certificates(layout: Layout) -> None:
-    """Raise CommandError if a certificate is not valid yet. Either date may be the wrong one."""
+def require_valid_certificates(layout: Layout) -> None:
+    """Raise CommandError if a certificate is not valid yet, or has expired and was not renewed."""
     now = datetime.now(UTC)
     files = read_own_server(layout.pool).referenced_files()
     for path in filter(None, map(files.get, ("peer_tls.ca", "peer_tls.cert", "api.tls.cert"))):
-        for start in (each.not_valid_before_utc for each in read_certificates(path)[:1]):
-            if start > now:
+        for certificate in read_certificates(path)[:1]:
+            if (end := certificate.not_valid_after_utc) < now and path != files.get("peer_tls.ca"):
+                raise CommandError(
+                    f"{path} expired on {end:%Y-%m-%d}, and is not from the pool's CA: get a new "
+                    "certificate from its issuer, and repeat setup"
+                )
+            if (start := certificate.not_valid_before_utc) > now:  # Either date may be wrong.
                 raise CommandError(
                     f"{path.name} is not valid until {start:%Y-%m-%d}, and this machine's date is "
                     f"{now:%Y-%m-%d}. If that date is wrong, correct it. Otherwise, run "

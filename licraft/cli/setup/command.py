@@ -60,6 +60,7 @@ from licraft.errors import LicenseError
 from licraft.licensing.keys import VendorPublicKey, load_public_keys, merge_keys
 from licraft.licensing.quoting import one_line
 from licraft.provisioning.archive import list_vendor_keys
+from licraft.provisioning.certificate_renewal import RENEW_BEFORE
 from licraft.provisioning.directory_connection import read_directory_connection
 from licraft.provisioning.pool_files import DEFAULT_API_PORT, PEER_PORT_OFFSET, PlannedServer
 from licraft.replication.journal import has_stored_log
@@ -176,7 +177,8 @@ class _Options:
 @click.option(
     "--firewall/--no-firewall",
     default=None,
-    help="Open the port in firewalld, ufw or Windows Firewall; default: open it.",
+    help="Open the port to everyone in firewalld, ufw or Windows Firewall; default: only if the "
+    "firewall's settings do not mention the port.",
 )
 @click.option(
     "--output",
@@ -210,7 +212,7 @@ class _Options:
     "is_daily",
     is_flag=True,
     help="Only run the daily job: back up, and renew certificates that expire within "
-    f"{daily.RENEW_BEFORE.days} days.",
+    f"{RENEW_BEFORE.days} days.",
 )
 @click.option(
     "--uninstall",
@@ -220,7 +222,9 @@ class _Options:
 )
 @click.option("--delete-backups", is_flag=True, help="With --uninstall: delete its backups too.")
 @click.option("--verbose", is_flag=True, help="Also show what has not changed since the last run.")
-@click.option("--yes", is_flag=True, help="Ask no questions, and use the defaults.")
+@click.option(
+    "--yes", is_flag=True, help="Ask no questions: use the defaults, and accept the losses."
+)
 def setup(
     user: bool, is_daily: bool, is_uninstall: bool, delete_backups: bool, **given: Any
 ) -> None:
@@ -233,11 +237,12 @@ def setup(
 
     Repeat the command to add a vendor, change an option, upgrade from a newer archive, or finish
     after an interruption. Earlier choices stay in effect, and applications keep their seats. After
-    a change of the address or the port, they need the new connection file.
+    a change of the address or the port, they need the new connection file, so that change needs
+    confirmation.
 
     Without root or systemd, the command still starts the server, and lists what remains to be
-    done. On Windows, it needs the ZIP file and administrator rights. Without a terminal, it asks no
-    questions.
+    done. On Windows, it needs the ZIP file and administrator rights. Without a terminal, it uses
+    the defaults instead of asking.
 
     \b
     licraft setup
@@ -341,27 +346,25 @@ def _set_up(layout: Layout, options: _Options) -> None:
         if is_interactive() and not options.yes:
             _ask_questions(layout, options, keys)
         _create_pool(layout, options)
-    checks.require_started_certificates(layout)
-    earlier = read_own_server(layout.pool)
+    remaining += daily.renew_expired(layout.pool)
+    checks.require_valid_certificates(layout)
     remaining += _apply_options(layout, options)
     remaining += outbound.save_settings(read_own_server(layout.pool), route)
     _add_vendors(layout, options, bundled, keys[len(bundled) :])
     if isinstance(installer, SystemInstaller):
         move_data_to_system(read_own_server(layout.pool))
     with installed_changes.keep_directory_mode(layout, remaining):
-        # A server with an expired certificate could not be reached after it starts.
-        with suppress(DeployError):
-            daily.renew_if_due(layout)
         with outbound.hide_proxy_variables():
             installer.install()
         recovery.restore_state(layout, options.ttl_s, now=options.now)
+        with suppress(DeployError):  # The daily job tries again.
+            daily.renew_if_due(layout)
         if options.ttl_s:
             capture_command(set_pool, "--ttl", f"{options.ttl_s:g}", "--dir", layout.pool)
         growth.shorten_default_ttl(layout.pool)
         if installer.has_timer:
             daily.expect_daily_backups(layout.pool, even_if_turned_off=installer.is_fresh)
-        earlier_hosts = [earlier.host, *pool_contents.list_client_hosts(earlier)]
-        remaining += firewall.open_port(layout, earlier_hosts, is_requested=bool(options.firewall))
+        remaining += firewall.open_port(layout, is_requested=bool(options.firewall))
         problems = outbound.check_license_updates(layout.pool)
         remaining += outbound.advise_on_route(read_own_server(layout.pool))
         output = handover.write_handover_files(layout, options.output)
@@ -422,8 +425,10 @@ def _ask_questions(layout: Layout, options: _Options, keys: list[VendorPublicKey
         question = "File with your vendor's public key (press Enter to add it later)"
         keys += click.prompt(question, "", value_proc=_load_keys, show_default=False, err=True)
     port = options.port or DEFAULT_API_PORT
-    if options.firewall is None and layout.is_system and firewall.find_firewall():
-        options.firewall = click.confirm(f"Open port {port} in the firewall?", True, err=True)
+    found = firewall.find_firewall() if options.firewall is None and layout.is_system else ""
+    may_open = found and not firewall.is_mentioned(found, port)
+    if may_open and not click.confirm(f"Open port {port} in the firewall?", True, err=True):
+        options.firewall = False
 
 
 def _parse_addresses(*texts: str) -> tuple[str, ...]:
@@ -474,6 +479,8 @@ def _apply_options(layout: Layout, options: _Options) -> list[str]:
     own_url = server.settings.own_server_entry.api
     handed_out = record.connection_servers or ([own_url] if is_used or record.restoring else [])
     hosts = options.addresses or pool_contents.list_client_hosts(server)
+    if record.connection_servers and not (options.yes or options.restore):
+        pool_contents.confirm_lost_addresses(server, hosts, options.port)
     if not options.addresses and server.host in hosts and not is_own_host(server.host):
         problem = network.describe_foreign_host(server.host)
         raise CommandError(f"{problem}. If the address has changed, use --address")

@@ -2,7 +2,6 @@
 
 import re
 import shlex
-import shutil
 import sys
 import time
 from abc import ABC, abstractmethod
@@ -25,9 +24,9 @@ from licraft.cli.setup.layout import (
     SYSTEM_CONFIG_DIR,
     SYSTEM_DATA_DIR,
     Layout,
+    copy_data,
     read_own_server,
     read_record,
-    sync_tree,
 )
 from licraft.cli.setup.programs import find_own_command, require_success, run_program, run_script
 from licraft.config.addresses import is_loopback
@@ -37,11 +36,9 @@ from licraft.provisioning.formed_marker import build_marker, format_marker_name
 from licraft.provisioning.pool_directory import ConfiguredServer, list_configuration_files
 from licraft.provisioning.pool_files import replace_file
 from licraft.provisioning.systemd_unit import render_unit
-from licraft.replication.data_directory import LOCK_NAME
-from licraft.replication.directory_copy_detection import INODE_MARKER_NAME
 from licraft.replication.journal import has_stored_log
 from licraft.util.atomic_files import fsync_directory, write_atomically
-from licraft.util.portable.accounts import Account, acting_as, change_owner, read_user_id
+from licraft.util.portable.accounts import Account, acting_as, read_user_id
 
 LOG_SUFFIX = ".log"
 USER_UNIT_DIR = ".config/systemd/user"
@@ -425,24 +422,3 @@ def move_data_to_system(server: ConfiguredServer) -> None:
     own_files.delete_files(own_files.list_data_files(source))
     fsync_directory(source)
     own_files.delete_empty_directories([source])
-
-
-def copy_data(source: Path, target: Path) -> None:
-    """Copy a stopped server's data durably. The server does not warn about such a copy."""
-    target.mkdir(0o700, parents=True, exist_ok=True)
-    for file in reversed(own_files.list_data_files(source)):
-        if file.is_file() and file.name not in (INODE_MARKER_NAME, LOCK_NAME):
-            copy = target / file.relative_to(source)
-            # On Windows, the mode 0o700 would shut the service's account out.
-            copy.parent.mkdir(parents=True, exist_ok=True)
-            copy_file(file, copy)
-    if target == SYSTEM_DATA_DIR:
-        change_owner(target, 0, 0)  # systemd then gives all of it to the service's user.
-    sync_tree(target)
-    fsync_directory(target.parent)
-
-
-def copy_file(source: str | Path, target: str | Path) -> None:
-    """Copy a file with its mode and times. On Windows, the copy inherits its access list."""
-    shutil.copyfile(source, target)
-    shutil.copystat(source, target)

@@ -1,6 +1,7 @@
 """Where setup keeps its files, and the choices that it remembers."""
 
 import os
+import shutil
 import sys
 import time
 from collections.abc import Iterator
@@ -23,7 +24,10 @@ from licraft.provisioning.pool_directory import (
     read_servers,
 )
 from licraft.provisioning.pool_files import DEFAULT_SERVER_NAMES
+from licraft.replication.data_directory import LOCK_NAME
+from licraft.replication.directory_copy_detection import INODE_MARKER_NAME
 from licraft.util.atomic_files import fsync_directory, write_atomically
+from licraft.util.portable.accounts import change_owner
 from licraft.util.portable.data_files import open_data_file, rename_data_file, try_lock_data_file
 from licraft.util.portable.durability import sync_closed_file
 
@@ -199,3 +203,19 @@ def sync_tree(directory: Path) -> None:
             fsync_directory(path)
         elif path.is_file():
             sync_closed_file(path)
+
+
+def copy_data(source: Path, target: Path) -> None:
+    """Copy a stopped server's data durably. The server does not warn about such a copy."""
+    target.mkdir(0o700, parents=True, exist_ok=True)
+    for file in reversed(own_files.list_data_files(source)):
+        if file.is_file() and file.name not in (INODE_MARKER_NAME, LOCK_NAME):
+            copy = target / file.relative_to(source)
+            # On Windows, the mode 0o700 would shut the service's account out.
+            copy.parent.mkdir(parents=True, exist_ok=True)
+            shutil.copyfile(file, copy)  # There, the copy inherits its access list.
+            shutil.copystat(file, copy)
+    if target == SYSTEM_DATA_DIR:
+        change_owner(target, 0, 0)  # systemd then gives all of it to the service's user.
+    sync_tree(target)
+    fsync_directory(target.parent)

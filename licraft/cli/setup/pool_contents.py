@@ -8,7 +8,9 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import cast
 
+from licraft.cli.common.terminal.confirmation import require_confirmation
 from licraft.cli.common.terminal.errors import CommandError
+from licraft.cli.common.terminal.output import join_names
 from licraft.cli.setup.layout import read_own_server
 from licraft.cli.setup.network import list_own_addresses, list_own_names, require_free_ports
 from licraft.config.addresses import parse_address
@@ -28,6 +30,7 @@ from licraft.provisioning.pool_files import (
     write_new_pool_files,
 )
 from licraft.system.certificate_names import read_certificate_names
+from licraft.system.own_addresses import is_own_host
 from licraft.util.strict_yaml import read_yaml
 from licraft.util.text_input import read_text
 from licraft.util.value_parsing import parse_server_url
@@ -129,6 +132,20 @@ def set_license_updates(directory: Path, is_on: bool) -> None:
 def list_client_hosts(server: ConfiguredServer) -> list[str]:
     """Return the addresses at which desktops reach a server."""
     return [parse_server_url(url).host for url in server.settings.client_urls] or [server.host]
+
+
+def confirm_lost_addresses(
+    server: ConfiguredServer, hosts: Sequence[str], port: int | None
+) -> None:
+    """Ask before giving up an address that desktops use, unless the machine has lost it anyway."""
+    old_port = server.settings.api.listen.port
+    kept = hosts if port in (None, old_port) else ()
+    lost = [f"{host}:{old_port}" for host in list_client_hosts(server) if host not in kept]
+    if lost and is_own_host(server.host):
+        advice = ". To keep an address, give it with another --address" if kept else ""
+        require_confirmation(
+            f"desktops that use {join_names(lost)} will need the new connection file{advice}"
+        )
 
 
 def set_client_hosts(server: ConfiguredServer, hosts: Sequence[str]) -> None:

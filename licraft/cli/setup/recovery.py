@@ -22,7 +22,6 @@ from licraft.cli.common.terminal.errors import CommandError
 from licraft.cli.common.terminal.output import print_message, sanitize_for_terminal
 from licraft.cli.deploy import own_files
 from licraft.cli.deploy.managed_pool import ManagedPool
-from licraft.cli.setup import daily
 from licraft.cli.setup.installers import Installer
 from licraft.cli.setup.layout import (
     SYSTEM_CONFIG_DIR,
@@ -101,8 +100,6 @@ def restore_files(
         if layout.is_system and saved.path.stat().st_uid and not is_all_kept:
             distrust_pool_directory(staged, str(saved.path))
         _reset_record(layout, staged, name, saved)
-        for advice in daily.renew_expired(staged):
-            print_message(advice)
         _set_damaged_files_aside(layout.pool)
         installer.stop_server()
         server = read_own_server(staged)

@@ -121,7 +121,9 @@ def test_lost_data_is_reported_and_an_uninstalled_server_can_be_restored(office,
     ]
     (certificate, *_) = read_certificates(office.layout.pool / "alpha-https.crt")
     assert read_certificate_names(certificate).matches_host("203.0.113.5")
-    assert len(office.setup("--address", "127.0.77.1").splitlines()) < 20
+    assert f"use 203.0.113.5:{office.port}" in office.setup("--address", "127.0.77.1", status=1)
+    assert "nothing was changed" in office.setup("--port", office.port + 1, status=1)
+    assert len(office.setup("--address", "127.0.77.1", "--yes").splitlines()) < 20
 
     stop_local_server(office.layout.pool)
     shutil.rmtree(read_own_server(office.layout.pool).settings.data_dir)

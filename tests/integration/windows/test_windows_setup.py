@@ -198,7 +198,8 @@ def repeat_setup(office):
     before = office.list_processes()
     assert "The rest is unchanged" in office.setup("--yes")
     assert (office.list_processes(), len(before)) == (before, 2)
-    assert sum("netsh" in line for line in office.machine.list_recorded_commands()) == 1
+    commands = office.machine.list_recorded_commands()
+    assert sum("netsh" in line and " show " not in line for line in commands) == 1
 
 
 def change_credentials(office):

@@ -1,18 +1,19 @@
-"""What `licraft setup` does with a machine's proxy, firewall, disks, clock and other users."""
+"""What `licraft setup` does with a machine's disks, clock and other users."""
 
 import shutil
 from datetime import UTC, datetime, timedelta
-from subprocess import CompletedProcess
 from types import SimpleNamespace
+from unittest import mock
 
 import pytest
 
 from licraft.cli.common.terminal.errors import CommandError
 from licraft.cli.deploy.root_shell import DeployError
-from licraft.cli.setup import checks, daily, firewall, units
+from licraft.cli.setup import checks, daily, units
 from licraft.cli.setup.layout import Layout, read_own_server, read_record
 from licraft.cli.setup.pool_contents import create_pool, set_config_key
 from licraft.cli.setup.takeover import distrust_pool_directory
+from licraft.provisioning import certificate_authority
 from licraft.provisioning.pool_files import PlannedServer, write_https_certificate
 
 
@@ -32,81 +33,6 @@ def change_record(layout, **fields):
     record.save(layout.pool)
 
 
-class Firewalld:
-    """eth0 is in the zone `internal`, and the default zone is `public`."""
-
-    def __init__(self):
-        self.rules = set()
-        self.zones = ""
-
-    def run(self, *words):
-        options = dict(word.partition("=")[::2] for word in words[1:])
-        rule = options.get("--zone", "public"), "--permanent" in options
-        printed = "internal" if options.get("--get-zone-of-interface") == "eth0" else "public"
-        printed = self.zones if "--list-all-zones" in options else printed
-        if port := options.get("--add-port"):
-            printed = "Warning: ALREADY_ENABLED" if (*rule, port) in self.rules else "success"
-            self.rules.add((*rule, port))
-        self.rules.discard((*rule, options.get("--remove-port")))
-        return CompletedProcess(words, 0, printed, "")
-
-
-@pytest.mark.parametrize("before", ["nothing", "the administrator's rule", "0.6"])
-def test_the_port_opens_in_the_zone_of_the_interface(layout, monkeypatch, capsys, before):
-    def rules(zone):
-        return {(zone, is_permanent, "7700/tcp") for is_permanent in (False, True)}
-
-    firewalld = Firewalld()
-    monkeypatch.setattr(firewall, "run_program", firewalld.run)
-    monkeypatch.setattr(firewall, "list_interfaces", lambda hosts: ["eth0"] if hosts else [])
-    monkeypatch.setattr(Layout, "is_system", True)
-    own = rules("internal") if before == "the administrator's rule" else set()
-    firewalld.rules |= own
-    if before == "0.6":
-        firewalld.rules |= rules("public")
-        change_record(layout, opened_port=7700)
-    for _ in range(2):
-        assert firewall.open_port(layout) == []
-    assert rules("internal") <= firewalld.rules
-    assert capsys.readouterr().out.count("opened TCP port 7700 in the zone internal") == 1
-    firewall.close_port(read_record(layout.pool))
-    assert firewalld.rules == own
-
-
-@pytest.mark.parametrize(
-    ("target", "sources", "ports", "outcome"),
-    [
-        ("default", "10.0.0.0/24", "", "opened"),
-        ("default", "00:11:22:33:44:55 fd00::/8 10.0.0.0/8", "22/tcp", "opened"),
-        ("default", "10.8.0.0/24", "", "named"),
-        ("default", "ipset:desktops", "", "named"),
-        ("DROP", "10.0.0.66", "", "named"),
-        ("%%REJECT%%", "10.0.0.0/24", "", "named"),
-        ("ACCEPT", "10.0.0.0/24", "", ""),
-        ("default", "10.8.0.0/24", "22/tcp 7700/tcp", ""),
-        ("default", "", "", ""),
-    ],
-)
-def test_a_zone_with_sources_is_opened_or_named(
-    layout, monkeypatch, target, sources, ports, outcome
-):
-    firewalld = Firewalld()
-    zone = (
-        "{} (active)\n  target: {}\n  interfaces: \n  sources: {}\n  ports: {}\n  rich rules: \n\n"
-    )
-    firewalld.zones = zone.format("home", "default", "", "")
-    firewalld.zones += zone.format("work", target, sources, ports)
-    monkeypatch.setattr(firewall, "run_program", firewalld.run)
-    monkeypatch.setattr(firewall, "list_interfaces", lambda hosts: ["eth0"] if hosts else [])
-    monkeypatch.setattr(firewall, "list_networks", lambda _: ["10.0.0.11/24"])
-    monkeypatch.setattr(Layout, "is_system", True)
-    remaining = "".join(firewall.open_port(layout))
-    assert (("work", True, "7700/tcp") in firewalld.rules) == (outcome == "opened")
-    assert ("--zone=work --add-port=7700/tcp --permanent" in remaining) == (outcome == "named")
-    firewall.close_port(read_record(layout.pool))
-    assert not firewalld.rules
-
-
 def test_a_backup_needs_the_disk_that_it_had(layout, tmp_path):
     change_record(layout, backup_dir="/dev/shm")
     assert daily.check_backup_disk(layout) == ""
@@ -118,13 +44,39 @@ def test_a_backup_needs_the_disk_that_it_had(layout, tmp_path):
 
 def test_a_full_disk_and_a_future_certificate_are_named(layout, monkeypatch):
     checks.require_disk_space([layout.pool])
-    checks.require_started_certificates(layout)
+    checks.require_valid_certificates(layout)
     monkeypatch.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(free=0))
     with pytest.raises(CommandError, match="is full"):
         checks.require_disk_space([layout.pool])
     write_https_certificate(layout.pool, "alpha", datetime.now(UTC) + timedelta(days=30))
     with pytest.raises(CommandError, match=r"alpha-https.crt is not valid until .*licraft renew"):
-        checks.require_started_certificates(layout)
+        checks.require_valid_certificates(layout)
+
+
+def test_an_expired_certificate_is_renewed_only_if_it_is_the_pools_own(layout):
+    ca = (layout.pool / "ca.crt").read_bytes()
+    long_ago = datetime.now(UTC) - timedelta(days=900)
+    write_https_certificate(layout.pool, "alpha", long_ago)
+    assert daily.renew_expired(layout.pool) == []
+    checks.require_valid_certificates(layout)
+    assert (layout.pool / "ca.crt").read_bytes() == ca
+
+    with mock.patch.object(certificate_authority, "POOL_CA_PREFIX", "Company "):
+        company = certificate_authority.create_ca("IT", long_ago)
+    issued = certificate_authority.issue_certificate(company, "a", "a", long_ago, https=True)
+    (layout.pool / "alpha-https.crt").write_text(issued.cert)
+    daily.renew_expired(layout.pool)
+    with pytest.raises(CommandError, match=r"alpha-https\.crt expired on .* from its issuer"):
+        checks.require_valid_certificates(layout)
+
+
+def test_an_expired_ca_is_renewed_even_if_its_certificates_are_new(layout):
+    ca = certificate_authority.create_ca("office", datetime.now(UTC) - timedelta(days=4000))
+    (layout.pool / "ca.crt").write_text(ca.cert)
+    (layout.pool / "ca.key").write_text(ca.key)
+    (advice,) = daily.renew_expired(layout.pool)
+    assert "new connection file" in advice
+    assert daily.renew_expired(layout.pool) == []
 
 
 @pytest.mark.parametrize(
@@ -177,39 +129,6 @@ def test_a_program_with_a_quote_in_its_path_can_be_a_unit():
     assert 'ExecStart="/usr/bin/env" "/home/o\'brien/licraft" "run"' in unit
 
 
-RICH_RULE = 'rule family="ipv4" source address="10.0.0.0/28" port port="{}" protocol="tcp" accept'
-
-
-@pytest.mark.parametrize(
-    ("history", "rule", "is_opened"),
-    [
-        ("new", "", True),
-        ("new", RICH_RULE.format(77000), True),
-        ("new", RICH_RULE.format("7000-8000"), False),
-        ("repeated", "", False),
-        ("another port", "", False),
-        ("another network", "", True),
-        ("--firewall", RICH_RULE.format(7700), True),
-    ],
-)
-def test_a_zone_that_the_administrator_may_have_closed_is_only_named(
-    layout, monkeypatch, history, rule, is_opened
-):
-    firewalld = Firewalld()
-    firewalld.zones = f"work\n  target: default\n  sources: 10.0.0.0/16\n  rich rules: \n\t{rule}\n"
-    monkeypatch.setattr(firewall, "run_program", firewalld.run)
-    monkeypatch.setattr(firewall, "list_interfaces", lambda _: ["eth0"])
-    monkeypatch.setattr(firewall, "list_networks", lambda hosts: [f"{hosts[0]}/24"])
-    monkeypatch.setattr(Layout, "is_system", True)
-    if history not in ("new", "--firewall"):
-        port = 7600 if history == "another port" else 7700
-        change_record(layout, opened_port=port, firewall_zones={"internal": True})
-    earlier = ["192.168.0.5" if history == "another network" else "10.0.0.11"]
-    remaining = firewall.open_port(layout, earlier, is_requested=history == "--firewall")
-    assert (("work", True, "7700/tcp") in firewalld.rules) == is_opened
-    assert ("--zone=work --add-port=7700/tcp" in "".join(remaining)) != is_opened
-
-
 def test_an_edited_unit_gets_the_new_program_unless_it_wraps_it():
     old, new = (units.render_user_server([f"/{name}/licraft", "run"]) for name in ("old", "new"))
     assert units.update_paths(f"{old}# mine\n", new) == f"{new}# mine\n"
@@ -221,14 +140,3 @@ def test_a_damaged_unit_is_no_edit():
     unit = units.render_user_server(["/opt/licraft", "run"])
     found = [units.is_damaged(old, unit) for old in ("\0" * 99, unit[:99], "", f"{unit}# mine\n")]
     assert found == [True, True, False, False]
-
-
-def test_what_was_opened_in_ufw_does_not_keep_firewalld_closed(layout, monkeypatch):
-    firewalld = Firewalld()
-    firewalld.zones = "internal\n  target: default\n  interfaces: eth0\n  ports: \n"
-    monkeypatch.setattr(firewall, "run_program", firewalld.run)
-    monkeypatch.setattr(firewall, "list_interfaces", lambda _: ["eth0"])
-    monkeypatch.setattr(Layout, "is_system", True)
-    change_record(layout, opened_port=7700, firewall_zones={"": True})
-    firewall.open_port(layout)
-    assert ("internal", True, "7700/tcp") in firewalld.rules
