@@ -67,7 +67,8 @@ def holders(
     """List the current checkouts and who holds them.
 
     If the seats are units that pay for a product, PRODUCT names it. If a feature has several
-    versions or editions, VERSION and OPTIONS show what each holder counts toward. A parent pool
+    versions or editions, VERSION and OPTIONS show what each holder counts toward. SHARED WITH
+    names the other users of a shared seat, and --user and --host match any of them. A parent pool
     also lists the holders at its sites, with SERVER as SITE/SERVER. --feature, --user and --host
     select the same checkouts as in `licraft revoke`. For offline seats and bookings, use `licraft
     offline list --all-machines` and `licraft booking list`.

@@ -36,7 +36,7 @@ from licraft.core.seat_counts import SEAT, UNIT
 from licraft.errors import ClientError
 from licraft.schema.checkout_dry_run import Check, Quote
 from licraft.schema.checkouts import AuthorizationView, ClientInfo, FeatureCount
-from licraft.schema.problems import NAMED_USERS, OVER_LIMIT, SEATS_MOVING
+from licraft.schema.problems import NAMED_USERS, OVER_LIMIT, OVER_PRICE_TABLE, SEATS_MOVING
 from licraft.schema.queue import QueuedView, QueueList, QueuePosition
 from licraft.util.portable.shells import quote_argument
 from licraft.util.user_host_matching import is_same_host, is_same_user
@@ -295,7 +295,7 @@ def suggest_actions(
             yield "All features", "licraft features"
         case "not_licensed" if check.parent:
             yield "This site", "licraft site show"
-        case "not_licensed" if check.cause != NAMED_USERS:
+        case "not_licensed" if check.cause not in (NAMED_USERS, OVER_PRICE_TABLE):
             yield "What is licensed", f"licraft features {feature}"
             yield "Administrator", "add a license code: licraft license add-code CODE"
         case "excluded":

@@ -70,7 +70,9 @@ class Check(Struct):
     count only the seats that the request could use.
     """
     place: int = 0
-    """The queue position that a new request would get, if it had to wait; 1 is served next."""
+    """The queue position that a new request would get, if it had to wait; 1 is served next. It is
+    0 for a request that is larger than all the seats that it could use.
+    """
     usual: float | None = None
     """The recent typical wait for free seats, in seconds; null if there has been none."""
     contact: str = ""

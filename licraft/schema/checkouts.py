@@ -356,6 +356,15 @@ class AuthorizationView(Struct):
     """If the feature's codes differ in their options: those that the checkout counts toward, each
     as NAME=VALUE, without the ones that all codes have.
     """
+    sharers: list[ClientInfo] | UnsetType = UNSET
+    """If the seats are shared: one client for each further user and host. A filter matches any of
+    them, and `client` is then one that matches. Omitted while `server` does not respond.
+    """
+
+    @property
+    def clients(self) -> list[ClientInfo]:
+        """The holder, and those who share its seats."""
+        return [self.client, *(self.sharers or ())]
 
 
 class AuthorizationList(Struct):

@@ -173,6 +173,10 @@ class PoolEvent(Struct, omit_defaults=True, frozen=True, gc=False):
     """The smallest policy limit that a granted or denied request counts against."""
     requesters: list[DeniedRequester] | None = None
     """Who was denied, if the event sums up several denials for lack of seats or places."""
+    version: str = ""
+    """The version that a denied request needed."""
+    options: list[str] | None = None
+    """The license options that a denied request needed, each as NAME=VALUE."""
 
     def is_about(self, feature: str) -> bool:
         """Return whether `feature` is the event's feature or its product. "" matches any event."""

@@ -16,6 +16,9 @@ def name_holder(client: ClientInfo) -> str:
 
 def name_holders(checkouts: Iterable[AuthorizationView]) -> str:
     """Return the distinct holders in one line, with their sites."""
-    names = sorted({name_holder(c.client) + (f" at {c.site}" if c.site else "") for c in checkouts})
+    found = ((client, each.site) for each in checkouts for client in each.clients)
+    names = sorted(
+        {name_holder(client) + (f" at {site}" if site else "") for client, site in found}
+    )
     more = f" and {len(names) - _MAX_NAMED} more" if len(names) > _MAX_NAMED else ""
     return ", ".join(names[:_MAX_NAMED]) + more

@@ -77,6 +77,10 @@ class QueuedView(Struct, omit_defaults=True):
     """The product and the number of its seats that these units would pay for."""
     site: str = ""
     """The site at which the request waits; omitted in the pool that was asked."""
+    version: str = ""
+    """The version that the request needs."""
+    options: list[str] | None = None
+    """The license options that the request needs, each as NAME=VALUE."""
 
 
 class QueueList(Struct):

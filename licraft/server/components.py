@@ -163,7 +163,7 @@ class SeatComponents:
         self.idle_seats = IdleSeatReturner(context, grants, self.lender)
         self.rosters = SharerRosters(grants, self.ledger_file, clock)
         self.revoker = Revoker(context, grants, self.rosters, self.ledger_file, events)
-        self.ledger_sync = LedgerSync(context, grants, self.revoker)
+        self.ledger_sync = LedgerSync(context, grants, self.revoker, self.rosters)
         self.peer_checkouts = PeerCheckouts(context, events, self.ledger_sync)
         self.mover = CheckoutMover(
             name, grants, lease, context.proposer, clock, self.peer_checkouts, self.rosters

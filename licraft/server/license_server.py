@@ -260,7 +260,7 @@ class LicenseServer:
                     RequestLoan: lender.schedule_lend_response,
                     RequestHandover: mover.on_handover_requested,
                     SiteChanged: self.sites.on_site_changed,
-                    ServeFirst: lambda event: grants.wait_queue.move_to_front(event.id),
+                    ServeFirst: lambda _: grants.wait_queue.reorder_moved_requests(),
                     PreferLeader: lambda event: leader.transfer_leadership(event.server),
                 }
             ),

@@ -9,7 +9,16 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Collection, Iterator
+from typing import Protocol
 from unicodedata import normalize
+
+
+class _UserOnHost(Protocol):
+    @property
+    def user(self) -> str: ...
+
+    @property
+    def host(self) -> str: ...
 
 
 def fold_name(name: str) -> str:
@@ -48,6 +57,13 @@ def is_same_host(listed_name: str, host: str) -> bool:
     """Return whether two host names refer to the same machine."""
     short, long = sorted((fold_name(listed_name), fold_name(host)), key=len)
     return short == long or short in host_prefixes(long)
+
+
+def matches_user_and_host(user: str, host: str, client: _UserOnHost) -> bool:
+    """Return whether a search for a user and a host selects a client. An empty name matches any."""
+    return (not user or matches_user(user, client.user)) and (
+        not host or is_same_host(host, client.host)
+    )
 
 
 def user_host_key(user: str, host: str) -> tuple[str, str]:

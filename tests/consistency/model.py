@@ -149,7 +149,7 @@ def apply(state, operation, result, end_s):
         case v.Withdraw():
             state = state.without_request(operation.target)
         case v.MoveToFront():
-            state = replace(state, at_front=state.at_front | {operation.target})
+            state = replace(state, at_front=(operation.target, *state.at_front))
         case v.InstallLicense():
             state = _install_license(state, operation.codes)
         case v.InstallPolicy():

@@ -163,7 +163,8 @@ class State:
     named_users: tuple[NamedUser, ...] = ()
     pending: tuple[Request, ...] = ()
     """The requests without a response, oldest first."""
-    at_front: frozenset[str] = frozenset()
+    at_front: tuple[str, ...] = ()
+    """The requests that were moved to the front, the last one first."""
     overtaken: tuple[str, ...] = ()
     """The ID of a waiting request for each time that a later one has taken seats that it needed."""
     outdated_requests: frozenset[Request] = frozenset()
@@ -253,7 +254,9 @@ class State:
         reserved = self.rules("reserve", claim.feature, claim.counted, client=claim.client)
         if any(rule.lend for rule in reserved):
             priority = 1
-        return 0 if request.id in self.at_front else priority, self.pending.index(request)
+        if request.id in self.at_front:
+            return 0, self.at_front.index(request.id)
+        return priority, self.pending.index(request)
 
     # Holdings.
 

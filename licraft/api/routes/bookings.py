@@ -1,11 +1,18 @@
 """Routes that book seats for batch jobs."""
 
+from collections.abc import Mapping
 from typing import Any
 
 from licraft.api.access import AccessLevel
 from licraft.api.http.list_encoding import encode_rows
 from licraft.api.route_declaration import Parameter, Route, RouteWithBody
-from licraft.api.routes.common import UNAVAILABLE_OR_UNKNOWN, after_catching_up
+from licraft.api.routes.common import (
+    HOST_FILTER,
+    UNAVAILABLE_OR_UNKNOWN,
+    USER_FILTER,
+    after_catching_up,
+    filter_by_client,
+)
 from licraft.core.command_outcomes import DenialCode
 from licraft.schema.bookings import (
     BookingChange,
@@ -20,9 +27,12 @@ from licraft.server.license_server import LicenseServer
 _ID = Parameter("id", "path", JobName, "The job's id", "4711")
 
 
-async def _list_bookings(server: LicenseServer, *_: object) -> BookingList:
+async def _list_bookings(
+    server: LicenseServer, _: None, parameters: Mapping[str, str]
+) -> BookingList:
     await server.read_barrier.wait()
-    return BookingList(await encode_rows(server.clients.bookings.iter_bookings()))
+    rows = filter_by_client(server.clients.bookings.iter_bookings(), parameters)
+    return BookingList(await encode_rows(rows))
 
 
 ROUTES: tuple[Route, ...] = (
@@ -54,6 +64,7 @@ ROUTES: tuple[Route, ...] = (
         handler=_list_bookings,
         responses={200: BookingList},
         problems={},
+        parameters=(USER_FILTER, HOST_FILTER),
     ),
     RouteWithBody(
         name="change_booking",

@@ -4,12 +4,13 @@ from collections.abc import Awaitable, Mapping
 from functools import partial
 from typing import Annotated
 
-from msgspec import Meta
+from msgspec import UNSET, Meta
 
 from licraft.api.access import AccessLevel
 from licraft.api.http.list_encoding import encode_rows
 from licraft.api.route_declaration import Parameter, Route, RouteWithBody
 from licraft.api.routes.common import (
+    HOST_FILTER,
     NOT_COMMITTED,
     SITES,
     UNAVAILABLE,
@@ -92,10 +93,15 @@ def list_checkouts(
     limit = int(params.get("limit", "0"))
     silent_s = int(params.get("silent", "0"))
     from_s = float(params.get("from", "0"))
+    host = params.get("host", "")
     if includes_sites(server, params):
-        query = ListHolders(feature or "", user or "", search, limit, silent_s, from_s)
+        query = ListHolders(
+            feature or "", user or "", search, limit, silent_s, from_s, host or UNSET
+        )
         return server.admin.company.list_checkouts(query, at or "", is_guest=is_guest())
-    return server.admin.views.list_checkouts(feature, user, at, search, limit, silent_s, from_s)
+    return server.admin.views.list_checkouts(
+        feature, user, at, search, limit, silent_s, from_s, host
+    )
 
 
 async def _encode_checkouts_in_batches(
@@ -212,6 +218,7 @@ ROUTES: tuple[Route, ...] = (
                 "from", "query", _PageCursor, "The `next` of the previous page", "1797854400.125"
             ),
             SITES,
+            HOST_FILTER,
         ),
     ),
     Route(

@@ -1,8 +1,8 @@
 """Parameters, error responses and helpers that several route modules share."""
 
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
 from inspect import isawaitable
-from typing import Annotated, Any
+from typing import Annotated, Any, Protocol
 
 from msgspec import Meta
 
@@ -10,8 +10,10 @@ from licraft.api.roles import CURRENT_CALLER
 from licraft.api.route_declaration import Parameter, RouteHandler
 from licraft.core.command_outcomes import DenialCode
 from licraft.schema.administrators import Me
+from licraft.schema.checkouts import ClientInfo
 from licraft.schema.fields import Name
 from licraft.server.license_server import LicenseServer
+from licraft.util.user_host_matching import matches_user_and_host
 
 Number = Annotated[str, Meta(pattern=r"^[0-9]{1,15}$(?!\n)")]
 SmallLimit = Annotated[str, Meta(pattern=r"^[1-9][0-9]{0,3}$(?!\n)")]
@@ -34,6 +36,10 @@ SITES = Parameter(
     "`true` includes the pool's sites, and names those that are `unreached`",
     "true",
 )
+
+# In Java and C, one more argument would break every call of an existing operation.
+USER_FILTER = Parameter("user", "query", Name, "filter by user", "ann", is_argument=False)
+HOST_FILTER = Parameter("host", "query", Name, "filter by host", "ws12", is_argument=False)
 
 UNAVAILABLE = {
     429: (DenialCode.OVERLOADED,),
@@ -79,6 +85,20 @@ def wrap_with_log_index_wait(
 def includes_sites(server: LicenseServer, parameters: Mapping[str, str]) -> bool:
     """Return whether a list should include sites, and the pool has any."""
     return parameters.get("sites") == "true" and len(server.state.sites) > 0
+
+
+class _HasClient(Protocol):
+    @property
+    def client(self) -> ClientInfo | None: ...
+
+
+def filter_by_client[RowT: _HasClient](
+    rows: Iterable[RowT], parameters: Mapping[str, str]
+) -> Iterator[RowT]:
+    """Select the rows that match the `user` and `host` parameters, as checkouts would."""
+    user = parameters.get("user", "")
+    host = parameters.get("host", "")
+    return (each for each in rows if matches_user_and_host(user, host, each.client or ClientInfo()))
 
 
 def is_guest() -> bool:

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from licraft.api.access import AccessLevel
 from licraft.api.roles import CURRENT_CALLER
 from licraft.api.route_declaration import Parameter, Route
-from licraft.api.routes.common import Number, SmallLimit
+from licraft.api.routes.common import HOST_FILTER, Number, SmallLimit, filter_by_client
 from licraft.core.command_outcomes import DenialCode
 from licraft.schema.administrators import ADMINISTERS, READS, Me
 from licraft.schema.audit import AuditView
@@ -47,6 +47,13 @@ def _redact_audit_details(event: PoolEvent) -> PoolEvent:
     return event if text is None else replace(event, text=text, change=None)
 
 
+def _list_denials(server: LicenseServer, _: None, parameters: Mapping[str, str]) -> EventList:
+    found = server.activity.denials.list_recent(
+        parameters.get("feature", ""), parameters.get("user", "")
+    )
+    return EventList(list(filter_by_client(found.events, parameters)))
+
+
 ROUTES: tuple[Route, ...] = (
     Route(
         name="events",
@@ -80,14 +87,13 @@ ROUTES: tuple[Route, ...] = (
         path="/v1/denials",
         access=AccessLevel.ANY,
         summary="List the whole pool's recent denials with their reasons, newest first",
-        handler=lambda server, _, parameters: server.activity.denials.list_recent(
-            parameters.get("feature", ""), parameters.get("user", "")
-        ),
+        handler=_list_denials,
         responses={200: EventList},
         problems={},
         parameters=(
             Parameter("feature", "query", Name, "Filter by feature", "cad"),
             Parameter("user", "query", Name, "Filter by user", "ann"),
+            HOST_FILTER,
         ),
     ),
     Route(

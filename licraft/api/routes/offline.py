@@ -8,10 +8,13 @@ from licraft.api.access import AccessLevel
 from licraft.api.http.list_encoding import encode_rows
 from licraft.api.route_declaration import Parameter, Route, RouteWithBody
 from licraft.api.routes.common import (
+    HOST_FILTER,
     NOT_COMMITTED,
     UNAVAILABLE_OR_UNKNOWN,
+    USER_FILTER,
     Limit,
     after_catching_up,
+    filter_by_client,
 )
 from licraft.core.command_outcomes import DenialCode
 from licraft.schema.fields import RequestId
@@ -32,7 +35,7 @@ async def _list_offline_seats(
     server: LicenseServer, _: None, parameters: Mapping[str, str]
 ) -> OfflineList:
     await server.read_barrier.wait()
-    rows = server.clients.offline.iter_seats()
+    rows = filter_by_client(server.clients.offline.iter_seats(), parameters)
     limit = parameters.get("limit")
     seats = await encode_rows(islice(rows, int(limit) if limit else None))
     return OfflineList(seats, truncated=next(rows, None) is not None)
@@ -105,7 +108,11 @@ ROUTES: tuple[Route, ...] = (
         handler=_list_offline_seats,
         responses={200: OfflineList},
         problems={},
-        parameters=(Parameter("limit", "query", Limit, "Maximum number of results", "100"),),
+        parameters=(
+            Parameter("limit", "query", Limit, "Maximum number of results", "100"),
+            USER_FILTER,
+            HOST_FILTER,
+        ),
     ),
     Route(
         name="write_off",

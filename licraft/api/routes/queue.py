@@ -1,30 +1,48 @@
 """Routes for the requests that wait for seats."""
 
-from collections.abc import Awaitable, Mapping
+from collections.abc import Mapping
 from typing import Annotated
 
 from msgspec import Meta
+from msgspec.structs import replace
 
 from licraft.api.access import AccessLevel
 from licraft.api.route_declaration import Parameter, Route
-from licraft.api.routes.common import NOT_COMMITTED, SITES, Limit, includes_sites, is_guest
+from licraft.api.routes.common import (
+    HOST_FILTER,
+    NOT_COMMITTED,
+    SITES,
+    USER_FILTER,
+    Limit,
+    filter_by_client,
+    includes_sites,
+    is_guest,
+)
 from licraft.core.command_outcomes import DenialCode
 from licraft.schema.fields import Name
 from licraft.schema.queue import QueueList
 from licraft.server.admin.queue.pool_queue import DEFAULT_LIMIT
 from licraft.server.license_server import LicenseServer
+from licraft.server.seats.wait_queue import MAX_QUEUE
 
 _ClientId = Annotated[str, Meta(min_length=1, max_length=128)]
 _EXAMPLE_CLIENT_ID = "c-17"
 
 
-def list_waiting(server: LicenseServer, params: Mapping[str, str]) -> Awaitable[QueueList]:
+async def list_waiting(server: LicenseServer, params: Mapping[str, str]) -> QueueList:
     """List the waiting requests that the query parameters select."""
     feature = params.get("feature", "")
     limit = int(params.get("limit", DEFAULT_LIMIT))
+    is_filtered = "user" in params or "host" in params
+    searched = max(limit, MAX_QUEUE) if is_filtered else limit
     if includes_sites(server, params) and "id" not in params:  # A secret ID stays in its own pool.
-        return server.admin.company.list_waiting(feature, limit, is_guest=is_guest())
-    return server.admin.queue.list_waiting(feature, params.get("id", ""), limit)
+        found = await server.admin.company.list_waiting(feature, searched, is_guest=is_guest())
+    else:
+        found = await server.admin.queue.list_waiting(feature, params.get("id", ""), searched)
+    if not is_filtered:
+        return found
+    rows = list(filter_by_client(found.waiting, params))
+    return replace(found, waiting=rows[:limit], total=len(rows))
 
 
 ROUTES: tuple[Route, ...] = (
@@ -48,6 +66,8 @@ ROUTES: tuple[Route, ...] = (
             Parameter("id", "query", _ClientId, "Filter by client id", _EXAMPLE_CLIENT_ID),
             Parameter("limit", "query", Limit, "Maximum results; 1,000 by default", "200"),
             SITES,
+            USER_FILTER,
+            HOST_FILTER,
         ),
     ),
     Route(

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from licraft.cli.common.terminal.output import print_message
 from licraft.cli.common.views.site_listings import warn_of_unreached_sites
-from licraft.util.user_host_matching import host_prefixes, is_same_host, matches_user
+from licraft.util.user_host_matching import host_prefixes, matches_user_and_host
 
 if TYPE_CHECKING:
     from licraft.client import Client
@@ -27,9 +27,8 @@ class CheckoutFilter(NamedTuple):
         return found
 
     def _matches(self, checkout: AuthorizationView) -> bool:
-        return (not self.host or is_same_host(self.host, checkout.client.host)) and (
-            not self.user or matches_user(self.user, checkout.client.user)
-        )
+        names = self.user or "", self.host or ""
+        return any(matches_user_and_host(*names, each) for each in checkout.clients)
 
     def _fetch_candidates(self, client: Client, server: str | None) -> AuthorizationList:
         """Fetch the checkouts that may match. The server's search for a host is not exact."""

@@ -7,6 +7,7 @@ from operator import attrgetter
 from typing import Any
 
 import msgspec
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from licraft.core.command_outcomes import DenialCode
@@ -39,6 +40,7 @@ from licraft.server.sites.operations import (
 )
 from licraft.server.sites.parent.calls import CallResult, SiteCalls
 from licraft.util.text_input import to_safe_line
+from licraft.util.user_host_matching import matches_user_and_host
 
 _LIST_AGE_PER_SITE_S, _USE_AGE_PER_SITE_S = 0.02, 0.05
 """Results are reused for this long for each site, so polling costs the same with any number."""
@@ -97,12 +99,18 @@ class CompanyHandlers:
                 query.limit,
                 query.silent_s,
                 query.from_s,
+                query.host or "",
             )
             if isinstance(own, Problem):
                 return own
             parts.append(own)
         sites = await pending
-        parts += sites.found.values()
+        for part in sites.found.values():
+            rows = part.authorizations
+            on_host = [r for r in rows if matches_user_and_host("", query.host or "", r.client)]
+            parts.append(
+                part if on_host == rows else replace(part, authorizations=on_host, total=UNSET)
+            )
         merged = company_lists.merge_checkouts(parts, query.limit, query.from_s)
         return replace(merged, unreached=sites.unreached)
 

@@ -97,7 +97,14 @@ class ParentCallHandler:
 
     async def _list_holders(self, query: ListHolders, limit: int) -> AuthorizationList | Problem:
         found = await self.views.list_checkouts(
-            query.feature, query.user, None, query.search, limit, query.silent_s, query.from_s
+            query.feature,
+            query.user,
+            None,
+            query.search,
+            limit,
+            query.silent_s,
+            query.from_s,
+            query.host or "",
         )
         for row in found.authorizations if isinstance(found, AuthorizationList) else ():
             row.ttl = self.context.state.ttl_s

@@ -351,6 +351,8 @@ class DenialTracker:
             limit=refusal.limit if is_single else None,
             requesters=requesters,
             summary=(problem.summary or "") if is_single else "",
+            version=(request.version or "") if is_single else "",
+            options=(request.options or None) if is_single else None,
             **_describe_seats(request, refusal.paid),
         )
 

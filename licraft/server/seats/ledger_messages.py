@@ -3,13 +3,15 @@
 These are wire formats. Fields are encoded by position, so new fields must be added at the end.
 """
 
+from dataclasses import replace
+
 import msgspec
 
 from licraft.core.client_identity import ClientIdentity
 from licraft.core.prices import Product
 from licraft.server.consensus.rpc import Codec, Rpc, msgpack_codec
 from licraft.util.text_input import normalize_nfc
-from licraft.util.user_host_matching import matches_user
+from licraft.util.user_host_matching import is_same_host, matches_user
 
 LIST_LIMIT = 10_000
 """The maximum number of checkouts in a listing."""
@@ -30,6 +32,8 @@ class ReportedCheckout(msgspec.Struct, array_like=True, gc=False):
     product: Product | None = None
     idle_s: float = 0.0
     """As `AuthorizationView.idle`. Only the checkout's own server knows it."""
+    sharers: tuple[ClientIdentity, ...] = ()
+    """As `AuthorizationView.sharers`. Only the checkout's own server knows them."""
 
     @property
     def units(self) -> int:
@@ -101,6 +105,16 @@ class CheckoutQuery(msgspec.Struct, tag="search", array_like=True):
 
 class LargestCheckoutQuery(CheckoutQuery, tag="largest"):
     """A query for only the largest matching checkout."""
+
+
+class HostQuery(CheckoutQuery, tag="host"):
+    """A query for the checkouts on one host, however its name is spelled."""
+
+    host: str = ""
+
+    def matches_client(self, client: ClientIdentity) -> bool:
+        """Return whether the client matches the query's `host`, `user` and `text`."""
+        return is_same_host(self.host, client.host) and super().matches_client(client)
 
 
 class RevokePeerRequest(msgspec.Struct, tag="strike", array_like=True):
@@ -196,7 +210,7 @@ def _declare_ledger_rpc[RequestT: msgspec.Struct, ResponseT](
 def _encode_plain_listing(result: CheckoutQueryResult) -> bytes:
     """Encode a `CheckoutListing` without the total or empty products."""
     rows = [
-        each if each.product or each.idle_s else msgspec.structs.astuple(each)[:-2]
+        each if each.product or each.idle_s or each.sharers else msgspec.structs.astuple(each)[:-3]
         for each in result.checkouts
     ]
     return encode((rows, result.truncated, result.as_of_s))
@@ -209,6 +223,7 @@ LIST_OWN_RPC = _declare_ledger_rpc(ListLedgerRequest, _WITHOUT_TOTAL)
 LIST_REPORTED_RPC = _declare_ledger_rpc(ListReportedRequest, _WITHOUT_TOTAL)
 SEARCH_RPC = _declare_ledger_rpc(CheckoutQuery, msgpack_codec(CheckoutQueryResult))
 LARGEST_RPC = _declare_ledger_rpc(LargestCheckoutQuery, msgpack_codec(CheckoutQueryResult))
+HOST_RPC = replace(_declare_ledger_rpc(HostQuery, msgpack_codec(CheckoutQueryResult)), since=9)
 REVOKE_RPC = _declare_ledger_rpc(RevokePeerRequest, msgpack_codec(RevokePeerResponse))
 TOMBSTONES_RPC = _declare_ledger_rpc(EndedCheckoutsReport, msgpack_codec(RevokePeerResponse))
 UNUSED_RPC = _declare_ledger_rpc(LendableSeatsRequest, msgpack_codec(LendableSeats))

@@ -22,6 +22,7 @@ from licraft.server.events.stream import BUSY
 from licraft.server.seats import ledger_messages
 from licraft.server.seats.grants import GrantManager
 from licraft.server.seats.ledger_messages import (
+    HOST_RPC,
     LARGEST_RPC,
     LIST_LIMIT,
     LIST_OWN_RPC,
@@ -34,6 +35,7 @@ from licraft.server.seats.ledger_messages import (
     CheckoutQuery,
     CheckoutQueryResult,
     EndedCheckoutsReport,
+    HostQuery,
     LargestCheckoutQuery,
     LedgerReport,
     LedgerReportAck,
@@ -46,6 +48,7 @@ from licraft.server.seats.ledger_messages import (
     RevokePeerResponse,
 )
 from licraft.server.seats.revocations import Revoker
+from licraft.server.seats.sharer_rosters import SharerRosters
 from licraft.util.hooks import unset_hook
 
 log = logging.getLogger(__name__)
@@ -91,7 +94,10 @@ class LedgerSync:
     While this server is the leader, it also stores the reports of its peers.
     """
 
-    def __init__(self, context: ServerContext, grants: GrantManager, revoker: Revoker) -> None:
+    def __init__(
+        self, context: ServerContext, grants: GrantManager, revoker: Revoker, rosters: SharerRosters
+    ) -> None:
+        self._rosters = rosters
         self._revoker = revoker
         self._context = context
         self._grants = grants
@@ -115,6 +121,7 @@ class LedgerSync:
         )
         peers.register(SEARCH_RPC, lambda _, search: self._query_locally(search))
         peers.register(LARGEST_RPC, lambda _, search: self._query_locally(search))
+        peers.register(HOST_RPC, lambda _, search: self._query_locally(search))
         peers.register(REVOKE_RPC, self._handle_revoke_request)
         peers.register(TOMBSTONES_RPC, self._add_tombstones)
         peers.register(UNUSED_RPC, lambda _, request: grants.lendable_seats(request.feature))
@@ -242,9 +249,7 @@ class LedgerSync:
             log.debug("report to %s: %s", leader, error)
             return False
 
-    def _to_reported_checkout(
-        self, checkout: LedgerCheckout, idle_s: float = 0.0
-    ) -> ReportedCheckout:
+    def _to_reported_checkout(self, checkout: LedgerCheckout) -> ReportedCheckout:
         heard_ago_s = self._context.now() - checkout.heard_s
         heard_at_s = self._context.clock.wall() - heard_ago_s
         return ReportedCheckout(
@@ -255,8 +260,20 @@ class LedgerSync:
             checkout.granted_at_s,
             heard_at_s,
             checkout.product,
-            idle_s,
         )
+
+    def _to_listed_checkout(
+        self, checkout: LedgerCheckout, query: CheckoutQuery
+    ) -> ReportedCheckout:
+        """Add what only this server knows. A shared seat is listed under a matching client."""
+        found = self._to_reported_checkout(checkout)
+        found.idle_s = self.reported_idle_s(checkout)
+        if checkout.id in self._rosters.by_id:
+            clients = self._rosters.list_clients(checkout)
+            clients.sort(key=query.matches_client, reverse=True)
+            found.client = clients[0]
+            found.sharers = tuple(clients[1:])
+        return found
 
     # -- handling peer requests ---------------------------------------------------------------
 
@@ -305,12 +322,18 @@ class LedgerSync:
             return await self._query_peer_ledger_copy(query)
         heard_s = self._context.now() - query.silent_s
         is_silent = (lambda a: a.heard_s <= heard_s) if query.silent_s else None
-        chosen, total = await _select_matches(iter(self._grants.ledger), query, is_silent)
+        shared = self._rosters.by_id
+
+        def matches_sharer(checkout: LedgerCheckout) -> bool:
+            clients = self._rosters.list_clients(checkout) if checkout.id in shared else ()
+            return any(map(query.matches_client, clients))
+
+        ledger = iter(self._grants.ledger)
+        chosen, total = await _select_matches(ledger, query, is_silent, matches_sharer)
         lines: list[ReportedCheckout] = []
         for start in range(0, len(chosen), _CHUNK):
             lines += [
-                self._to_reported_checkout(each, self.reported_idle_s(each))
-                for each in chosen[start : start + _CHUNK]
+                self._to_listed_checkout(each, query) for each in chosen[start : start + _CHUNK]
             ]
             await asyncio.sleep(0)
         return CheckoutQueryResult(lines, total > 0, self._context.clock.wall(), total)
@@ -364,6 +387,18 @@ class LedgerSync:
         peers = self._context.peers
         if isinstance(query, LargestCheckoutQuery):
             return await peers.call(peer, LARGEST_RPC, query, _RPC_TIMEOUT_S)
+        if isinstance(query, HostQuery):
+            if peers.supports(peer, HOST_RPC):
+                return await peers.call(peer, HOST_RPC, query, _RPC_TIMEOUT_S)
+            wider = CheckoutQuery(*msgspec.structs.astuple(query)[:-1])
+            wider.text = query.text or query.host.partition(".")[0].casefold()
+            wider.limit = LIST_LIMIT
+            found = await self._query_peer(wider, peer)
+            found.checkouts = [
+                each for each in found.checkouts if query.matches_client(each.client)
+            ]
+            found.total = 0
+            return found
         searches = query.text or query.id or query.silent_s or query.from_s
         if searches or query.limit < LIST_LIMIT:
             return await peers.call(peer, SEARCH_RPC, query, _RPC_TIMEOUT_S)
@@ -431,6 +466,7 @@ async def _select_matches[CheckoutT: (LedgerCheckout, ReportedCheckout)](
     ledger: Iterator[CheckoutT],
     query: CheckoutQuery,
     only: Callable[[CheckoutT], bool] | None = None,
+    matches_sharer: Callable[[CheckoutT], bool] = lambda _: False,
 ) -> tuple[list[CheckoutT], int]:
     """Return the oldest matching checkouts, and a count that shows whether any were omitted.
 
@@ -442,7 +478,7 @@ async def _select_matches[CheckoutT: (LedgerCheckout, ReportedCheckout)](
     in_order = 0
     total = 0
     limit = query.limit
-    is_for_all = not (query.user or query.text)
+    is_for_all = not (query.user or query.text or isinstance(query, HostQuery))
     newest_s = float("inf")
     while some := list(islice(ledger, _CHUNK)):
         found = [
@@ -451,7 +487,7 @@ async def _select_matches[CheckoutT: (LedgerCheckout, ReportedCheckout)](
             if query.feature in ("", a.feature, a.product and a.product.feature)
             and query.id in ("", a.id)
             and a.granted_at_s >= query.from_s
-            and (is_for_all or query.matches_client(a.client))
+            and (is_for_all or query.matches_client(a.client) or matches_sharer(a))
         ]
         if isinstance(query, LargestCheckoutQuery):
             chosen = nlargest(1, chosen + found, key=rank_by_size)

@@ -34,6 +34,14 @@ def make_queue_key(priority: int, index: int) -> int:
 FORMER_HOLDER_KEY = make_queue_key(TOP_PRIORITY, 0)
 
 
+def make_moved_key(index: int) -> int:
+    """Return the key of a request that was moved to the front at a log index.
+
+    It comes after former holders, and before the requests that were moved earlier.
+    """
+    return make_queue_key(TOP_PRIORITY, _INDEX_RANGE - 1 - index)
+
+
 def split_queue_key(queue_key: int) -> tuple[int, int]:
     """Split a waiting request's sort key into its priority and its arrival log index."""
     priority, index = divmod(queue_key, _INDEX_RANGE)

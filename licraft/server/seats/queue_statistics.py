@@ -3,8 +3,8 @@
 from collections import Counter
 
 from licraft.core.pool.state import PoolState
-from licraft.core.seats.wait_queue import WaitCounts
-from licraft.schema.queue import NON_COMPETING_REASONS
+from licraft.core.seats.wait_queue import WAIT_OPTIONS_SINCE, WaitCounts
+from licraft.schema.queue import NON_COMPETING_REASONS, WaitReason
 from licraft.server.seats.feature_queue import FeatureQueue
 from licraft.server.seats.wait_queue import WaitQueue
 from licraft.server.seats.waiters import Waiter
@@ -38,37 +38,59 @@ def _is_blocked(waiter: Waiter) -> bool:
     return waiter.condition.blocker is not None
 
 
-def local_wait_counts(queue: FeatureQueue | None) -> WaitCounts:
-    """Count the requests that are waiting for one feature on this server, by wait reason."""
+def local_wait_counts(queue: FeatureQueue | None, *, with_options: bool) -> WaitCounts:
+    """Count the requests that are waiting for one feature on this server, by wait reason.
+
+    `with_options` appends the options that requests for seats need to their reason, one per line.
+    """
     counts: WaitCounts = {}
     kinds = Counter(
-        [(waiter.wait_reason, waiter.condition.count) for waiter in visible_waiters(queue)]
+        [
+            (waiter.wait_reason, waiter.condition.count, _list_options(waiter))
+            for waiter in visible_waiters(queue)
+        ]
     )
-    for (reason, size), requests in kinds.items():
-        _add_to_counts(counts, reason.value, requests, requests * size)
+    for (reason, size, options), requests in kinds.items():
+        lines = sorted(set(options)) if with_options and reason is WaitReason.SEATS else ()
+        _add_to_counts(counts, "\n".join((reason.value, *lines)), requests, requests * size)
     return counts
+
+
+def _list_options(waiter: Waiter) -> tuple[str, ...]:
+    request = waiter.entry.request
+    if request is None or not request.options or waiter.condition.product is not None:
+        return ()  # A product's options are not those of its units.
+    return tuple(request.options)
 
 
 def wait_counts_by_feature(wait_queue: WaitQueue) -> dict[str, WaitCounts]:
     """Count this server's waiting requests by feature, for reporting with its lease renewal."""
     return {
-        queue.feature: local_wait_counts(queue)
+        queue.feature: local_wait_counts(
+            queue, with_options=wait_queue.state_version >= WAIT_OPTIONS_SINCE
+        )
         for queue in wait_queue.busy_queues()
         if queue.waiters
     }
 
 
 def pool_wait_counts(
-    state: PoolState, server: str, feature: str, wait_queue: WaitQueue
+    state: PoolState,
+    server: str,
+    feature: str,
+    wait_queue: WaitQueue,
+    *,
+    with_options: bool = False,
 ) -> WaitCounts:
     """Count the requests that are waiting for a feature, pool-wide.
 
     The counts are exact for `server`, and as last reported for its peers.
     """
-    counts = local_wait_counts(wait_queue.queues.get(feature))
+    counts = local_wait_counts(wait_queue.queues.get(feature), with_options=with_options)
     for other in state.servers.values():
         if other.waiting and other.name != server:
-            for reason, (requests, seats) in other.waiting.get(feature, {}).items():
+            for key, (requests, seats) in other.waiting.get(feature, {}).items():
+                reason = key if with_options else key.partition("\n")[0]
                 _add_to_counts(counts, reason, requests, seats)
     return counts
 

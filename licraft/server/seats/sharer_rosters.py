@@ -67,6 +67,9 @@ class Roster:
     is_complete: bool = True
 
 
+_NO_ROSTER = Roster("")
+
+
 def mark_of(fields: TokenFields) -> SharerMark:
     """Return a token's mark, or a substitute if it was issued without one."""
     if fields.sharer is not None:
@@ -148,6 +151,14 @@ class SharerRosters:
                 del self._file.rosters[id]  # The saved ledger was not used.
             else:
                 self.open(id, list(saved.tokens), is_complete=saved.is_complete, renews=False)
+
+    def list_clients(self, checkout: LedgerCheckout) -> list[ClientIdentity]:
+        """Return one client for each user and host that uses a checkout, the listed one first."""
+        found = {(checkout.client.user, checkout.client.host): checkout.client}
+        for sharer in self.by_id.get(checkout.id, _NO_ROSTER).sharers.values():
+            client = sharer.fields.client
+            found.setdefault((client.user, client.host), client)
+        return list(found.values())
 
     def list_for_handover(self, id: str) -> tuple[str, ...]:
         """Return the tokens of all clients of a checkout, or () if they cannot be handed over."""

@@ -24,6 +24,7 @@ from math import inf
 from licraft.core.client_identity import ClientIdentity
 from licraft.core.command_outcomes import DenialCode
 from licraft.core.seats.borrow_types import BorrowReason
+from licraft.core.seats.wait_queue import LAST_MOVED_FIRST_SINCE
 from licraft.schema.queue import NON_COMPETING_REASONS
 from licraft.server.consensus.replicated_state import ReplicatedState
 from licraft.server.seats.checkout_ownership import may_resume_queue_position
@@ -32,6 +33,7 @@ from licraft.server.seats.queue_order import (
     FORMER_HOLDER_KEY,
     TOP_PRIORITY,
     LogIndexTimeline,
+    make_moved_key,
     make_queue_key,
 )
 from licraft.server.seats.quota_waiters import (
@@ -124,6 +126,11 @@ class WaitQueue:
         self.commit_time_s: Callable[[], float] = lambda: 0.0
         """A hook that returns how long this server's commits have recently taken."""
 
+    @property
+    def state_version(self) -> int:
+        """The state version that the pool has."""
+        return self._replicated.state.version
+
     def queue(self, feature: str) -> FeatureQueue:
         """Return the feature's queue, creating it if necessary."""
         queue = self.queues.get(feature)
@@ -193,20 +200,26 @@ class WaitQueue:
         if waiter.entry.former_checkout is not None:
             # With one key for all, seats move between servers in bulk, and not a few at a time.
             return FORMER_HOLDER_KEY, waiter.began_s, waiter.entry.serial
-        first = self._replicated.state.waiting.first
-        is_first = bool(first) and waiter.entry.since <= max(
-            first.get(n, -1) for n in waiter.entry.ids_for_move_to_front
-        )
-        return (
-            make_queue_key(TOP_PRIORITY if is_first else priority, waiter.entry.since),
-            waiter.began_s,
-            waiter.entry.serial,
-        )
+        entry = waiter.entry
+        key = make_queue_key(priority, entry.since)
+        if entry.since <= (moved := self._find_last_move(entry)):
+            is_last_first = self.state_version >= LAST_MOVED_FIRST_SINCE
+            key = (
+                make_moved_key(moved)
+                if is_last_first
+                else make_queue_key(TOP_PRIORITY, entry.since)
+            )
+        return key, waiter.began_s, entry.serial
 
-    def move_to_front(self, who: str) -> None:
-        """Reposition the requests of a client that an administrator has moved to the front."""
+    def _find_last_move(self, entry: QueueEntry) -> int:
+        """Return the log index at which a client was last moved to the front, or -1."""
+        first = self._replicated.state.waiting.first
+        return max(first.get(id, -1) for id in entry.ids_for_move_to_front) if first else -1
+
+    def reorder_moved_requests(self) -> None:
+        """Reposition the requests that administrators have moved to the front."""
         for waiter in self._queued_waiters():
-            if who in waiter.entry.ids_for_move_to_front:
+            if waiter.entry.since <= self._find_last_move(waiter.entry):
                 self._move_to_wait_list(waiter, waiter.condition)
         self._recheck_due_s = self._clock.now() + _RECHECK_S
 

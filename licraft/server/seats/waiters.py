@@ -10,6 +10,7 @@ from licraft.core.client_identity import ClientIdentity
 from licraft.core.command_outcomes import DenialCode
 from licraft.core.prices import Product
 from licraft.core.seats.borrow_types import BorrowReason
+from licraft.schema.checkouts import CheckoutRequest
 from licraft.schema.demand import MIN_WAIT_S
 from licraft.schema.public_client_ids import hash_client_id
 from licraft.schema.queue import NON_COMPETING_REASONS, WaitReason
@@ -114,6 +115,8 @@ class QueueEntry:
     """Set if the client had these seats when an outage began, so that it is served first."""
     has_moved: bool = False
     """Whether the client has waited on another server, which has yet to learn that it is here."""
+    request: CheckoutRequest | None = None
+    """The client's request, or its first part. All parts need the same version and options."""
 
     def age_s(self, now: float) -> float:
         """Return the time since the request arrived, by which a parent pool orders it."""

@@ -1,6 +1,6 @@
 """Everything that a parent can ask a site to do. Like `messages`, this is a released format."""
 
-from msgspec import Struct
+from msgspec import UNSET, Struct, UnsetType
 
 from licraft.schema.release_requests import AskRequest
 
@@ -14,6 +14,8 @@ class ListHolders(Struct, tag=True):
     limit: int = 0
     silent_s: int = 0
     from_s: float = 0.0
+    host: str | UnsetType = UNSET
+    """A site that runs 1.2 ignores this."""
 
 
 class ListWaiting(Struct, tag=True):

@@ -369,6 +369,7 @@ class FakeLicenseServer:
         limit: int = 0,
         silent_s: int = 0,
         from_s: float = 0.0,
+        host: str = "",
     ) -> AuthorizationList | Problem:
         self.asked.append((feature, user, server))
         return AuthorizationList([], truncated=False, as_of={"alpha": None})

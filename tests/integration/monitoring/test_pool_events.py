@@ -61,7 +61,7 @@ def test_denial_event_has_its_reason_and_help(calm):
             client.checkout("cad", count=101)
         denial = next(told)
     assert (denial["reason"], denial["count"]) == ("no_seats", 101)
-    assert denial["help"] == "a license for 101 seats: the pool has 100"
+    assert denial["help"] == "a smaller request, or a license for 101 seats: the pool has 100"
 
 
 def test_stopping_server_closes_its_streams_and_peers_report_it_down(make_pool):

@@ -40,7 +40,8 @@ class Request:
     user: str
     count: int
     is_booking: bool = False
-    is_first: bool = False
+    moved: int = 0
+    """If it was moved to the front, a number that grows with each move."""
 
 
 @dataclass
@@ -65,9 +66,7 @@ class Model:
 
     def queue(self) -> list[Request]:
         """The waiting requests in the documented order."""
-        return sorted(
-            self.waiting, key=lambda r: (0 if r.is_first else self.rules.place(r.user), r.number)
-        )
+        return sorted(self.waiting, key=lambda r: (-r.moved or self.rules.place(r.user), r.number))
 
     def used(self, users=None) -> int:
         return sum(seat.count for seat in self.seats if users is None or seat.user in users)

@@ -195,7 +195,7 @@ class Run:
             await self.pool.server(self.server()).admin.queue.move_to_front(f"c{request.number}")
             is None
         )
-        request.is_first = True
+        request.moved = 1 + max(each.moved for each in self.model.waiting)
         return f"is put first: {request.number}"
 
     async def more_seats(self):

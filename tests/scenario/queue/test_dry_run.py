@@ -82,7 +82,7 @@ async def test_dry_run_grants_from_own_and_borrowed_seats():
         checked = await check(pool, "beta", 7)
         assert isinstance(checked, Check)
         assert (checked.unused, checked.waiting, checked.holders) == (6, 0, [])
-        assert checked.help == "a license for 7 seats: the pool has 6"
+        assert checked.help == "a smaller request, or a license for 7 seats: the pool has 6"
 
 
 @pytest.mark.parametrize("seed", range(10))

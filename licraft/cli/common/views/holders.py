@@ -13,6 +13,7 @@ from licraft.core.licenses.editions import SERVER_OPTIONS
 from licraft.core.product_version import covers_version
 from licraft.schema.checkout_dry_run import Check
 from licraft.schema.checkouts import AuthorizationList, AuthorizationView
+from licraft.schema.holder_names import name_holder
 
 if TYPE_CHECKING:
     from licraft.client import Client
@@ -23,13 +24,15 @@ _MAX_HOLDERS = 1000
 def add_license_columns(
     columns: Columns[AuthorizationView], rows: Sequence[AuthorizationView]
 ) -> Columns[AuthorizationView]:
-    """Return `columns` with PRODUCT, VERSION and OPTIONS, as far as any row has them."""
+    """Return `columns` with PRODUCT, VERSION, OPTIONS and SHARED WITH, if any row has them."""
     *first, last = add_product_column(columns, rows).items()
     found = dict(first)  # Scripts can rely on the last column, and on the positions of the others.
     if any(row.version for row in rows):
         found["VERSION"] = lambda row: row.version or None
     if any(row.options for row in rows):
         found["OPTIONS"] = lambda row: ",".join(row.options or ()) or None
+    if any(row.sharers for row in rows):
+        found["SHARED WITH"] = lambda row: ",".join(map(name_holder, row.sharers or ())) or None
     return found | dict([last])
 
 

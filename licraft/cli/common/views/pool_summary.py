@@ -125,9 +125,9 @@ def _is_feature_exhausted(feature: FeatureView) -> bool:
     """Return whether a feature that users are waiting for has run out of seats.
 
     Return False if some requests wait only because the idle seats are reserved for other users or
-    licensed for other versions, or if units are left over that are too few for a product.
+    licensed for other versions or editions, or if the units left over are too few for a product.
     """
     counts = feature.seat_counts
-    if counts.kind == "units" and counts.reachable > counts.reserved:
+    if counts.available or (counts.kind == "units" and counts.reachable > counts.reserved):
         return False
     return not {WaitReason.RESERVATION, WaitReason.VERSION} & feature.waiting_for.keys()

@@ -29,7 +29,7 @@ from licraft.schema.checkouts import (
     FeatureCount,
 )
 from licraft.schema.fields import MAX_COUNT
-from licraft.schema.problems import PRODUCT_CAP, Problem
+from licraft.schema.problems import PRODUCT_CAP, SEATS_MOVING, Problem
 from licraft.server.admin.queue.pool_queue import PoolQueue
 from licraft.server.admin.views.denial_holders import DenialHolders
 from licraft.server.admin.views.pool_views import PoolViews
@@ -410,10 +410,15 @@ class CheckoutDryRun:
         if refusal is None:
             check.in_use = result.in_use
         own_turn, _, _ = self._wait_evaluator.queue_order(waiter, request)
-        check.place = await self._queue.get_queue_position(feature, own_turn)
-        check.ahead = max(0, check.place - 1 - bisect_left(held_back, own_turn))
-        check.usual = self._queue.median_wait_s(feature)
         is_capped = check.cause == PRODUCT_CAP
+        needed = request.client_request.count if is_capped else request.count
+        can_grow = self._context.state.uplink is not None or check.cause == SEATS_MOVING
+        if needed <= (
+            self._admission.count_obtainable_seats(feature) if can_grow else check.in_service
+        ):
+            check.place = await self._queue.get_queue_position(feature, own_turn)
+            check.ahead = max(0, check.place - 1 - bisect_left(held_back, own_turn))
+        check.usual = self._queue.median_wait_s(feature)
         held = request.client_request.feature if is_capped else feature
         competition = None if is_capped else self._holders.find_competition(request)
         holders = await self._views.list_checkouts(

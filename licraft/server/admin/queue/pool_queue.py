@@ -20,6 +20,7 @@ from licraft.core.command_outcomes import DenialCode
 from licraft.core.pool.state import PoolState
 from licraft.core.prices import Product
 from licraft.core.site_records.sites import SITE_ID_PREFIX
+from licraft.schema.checkouts import CheckoutRequest, ClientInfo
 from licraft.schema.events import LINGERING, EventKind
 from licraft.schema.pool import Concern
 from licraft.schema.problems import Problem
@@ -57,6 +58,18 @@ class OtherWay(msgspec.Struct, array_like=True, gc=False):
     product: Product | None
 
 
+class RequestDetails(msgspec.Struct, array_like=True, frozen=True, gc=False):
+    """What decides, besides the client's identity, which seats a request may have."""
+
+    version: str = ""
+    options: tuple[str, ...] = ()
+    project: str = ""
+    display: str = ""
+
+
+_NO_DETAILS = RequestDetails()
+
+
 class QueuedRequest(msgspec.Struct, array_like=True, gc=False):
     """A checkout request that is waiting for seats, in the form sent between servers.
 
@@ -76,6 +89,7 @@ class QueuedRequest(msgspec.Struct, array_like=True, gc=False):
     group: str = ""
     may_overtake: bool = False
     other_ways: tuple[OtherWay, ...] = ()
+    details: RequestDetails = _NO_DETAILS
 
     def list_products(self) -> dict[str, QueuedRequest]:
         """Return the request as it appears under each product that it would accept."""
@@ -95,13 +109,13 @@ _feature = attrgetter("feature")
 
 
 def _encode_queued_requests(requests: list[QueuedRequest]) -> bytes:
-    """Encode waiting requests for a peer, omitting the fields that only products need."""
+    """Encode waiting requests for a peer, omitting the fields that most do not need."""
     astuple = msgspec.structs.astuple
     return msgspec.msgpack.encode(
         [
             each
-            if each.product or each.other_ways
-            else astuple(each)[: -5 if each.reason == WaitReason.SEATS else -4]
+            if each.product or each.other_ways or each.details != _NO_DETAILS
+            else astuple(each)[: -6 if each.reason == WaitReason.SEATS else -5]
             for each in requests
         ]
     )
@@ -448,6 +462,17 @@ def _to_queued_request(waiter: Waiter, server: str, ahead_s: float) -> QueuedReq
         standing.level_group,
         standing.may_overtake,
         _list_other_ways(waiter) if waiter.entry.has_alternatives else (),
+        _to_details(waiter.entry.request),
+    )
+
+
+def _to_details(request: CheckoutRequest | None) -> RequestDetails:
+    if request is None:
+        return _NO_DETAILS
+    client = request.client or ClientInfo()
+    options = tuple(request.options or ())
+    return RequestDetails(
+        request.version or "", options, client.project or "", client.display or ""
     )
 
 
@@ -469,16 +494,24 @@ def _to_units_wanted(request: QueuedRequest, group_units: int) -> UnitsWanted:
 
 def _to_queued_view(request: QueuedRequest, position: int, ahead: int) -> QueuedView:
     priority, _ = split_queue_key(request.turn)
+    details = request.details
+    client = public_client_info(request.client)
+    if details.project or details.display:
+        client = msgspec.structs.replace(
+            client, project=details.project or UNSET, display=details.display or UNSET
+        )
     return QueuedView(
         position,
         hash_client_id(request.who),
         request.feature,
         request.count,
-        public_client_info(request.client),
+        client,
         request.server,
         format_timestamp(request.began_s),
         priority,
         request.reason,
         ahead,
         product_view(request.product),
+        version=details.version,
+        options=list(details.options) or None,
     )

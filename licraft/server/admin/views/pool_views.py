@@ -9,7 +9,7 @@ from functools import partial
 from operator import itemgetter
 from typing import cast
 
-from msgspec import UNSET, UnsetType
+from msgspec import UNSET, UnsetType, structs
 from msgspec.structs import replace
 
 from licraft import __version__
@@ -62,6 +62,7 @@ from licraft.server.seats.ledger_messages import (
     LIST_LIMIT,
     CheckoutQuery,
     CheckoutQueryResult,
+    HostQuery,
     ReportedCheckout,
 )
 from licraft.server.seats.ledger_sync import LedgerSync
@@ -445,6 +446,7 @@ class PoolViews:
         limit: int = 0,
         silent_s: int = 0,
         from_s: float = 0.0,
+        host: str = "",
         competition: Competition | None = None,
     ) -> AuthorizationList | Problem:
         """List the checkouts on all servers or on one. Each server that responds reports its own
@@ -465,6 +467,8 @@ class PoolViews:
         query = CheckoutQuery(
             "", feature or "", user or "", sought, limit=maximum, silent_s=silent_s, from_s=from_s
         )
+        if host:
+            query = HostQuery(**structs.asdict(query), host=host)
         parts = await select_checkouts(partial(self._query_servers, names), query, competition)
         lines: list[tuple[float, str, ReportedCheckout]] = []
         for name, part in zip(names, parts, strict=True):
@@ -602,4 +606,5 @@ def _build_checkout_view(
         last_heartbeat=format_timestamp(checkout.heard_at_s),
         product=product_view(checkout.product) or UNSET,
         idle=checkout.idle_s or UNSET,
+        sharers=[public_client_info(each) for each in checkout.sharers] or UNSET,
     )

@@ -20,6 +20,7 @@ from licraft.schema.policies import RuleList, RuleView
 from licraft.schema.queue import WaitReason
 from licraft.server.checkout.eligibility.policy_evaluator import PolicyEvaluator
 from licraft.server.context import ServerContext
+from licraft.server.license.code_selection import has_options
 from licraft.server.license.leased_seats import LeasedSeats
 from licraft.server.license.manager import LicenseManager
 from licraft.server.seats.grants import GrantManager
@@ -65,7 +66,6 @@ class SeatCounter:
             )
             for name, server in state.servers.items()
         )
-        waiting = pool_wait_counts(state, own_name, feature, self._grants.wait_queue)
         return count_seats(
             state,
             seats,
@@ -74,12 +74,28 @@ class SeatCounter:
             unit=self._license_manager.terms.unit_of(feature),
             reservations=self._policy_evaluator.active_reservations(feature),
             lingering=lingering,
-            wanted=waiting.get(WaitReason.SEATS, (0, 0))[1],
+            wanted=self._count_wanted(feature),
             has_lease=not self.has_lease_ended(feature),
             claimable=self.count_claimable(feature)
             if self.has_displaced_holders(feature)
             else None,
         )
+
+    def _count_wanted(self, feature: str) -> int:
+        """Return the seats that requests wait for, but no more of an edition than it has left."""
+        state = self._context.state
+        terms = self._license_manager.terms
+        waiting = pool_wait_counts(
+            state, self._context.name, feature, self._grants.wait_queue, with_options=True
+        )
+        wanted = 0
+        for key, (_, seats) in waiting.items():
+            reason, *options = key.split("\n")
+            if options and feature in terms.different_options:
+                wanted += min(seats, self.count_claimable(feature, required=tuple(options)))
+            elif reason == WaitReason.SEATS:
+                wanted += seats
+        return wanted
 
     def has_displaced_holders(self, feature: str) -> bool:
         """Return whether holders from an earlier license may count toward several codes."""
@@ -90,20 +106,31 @@ class SeatCounter:
         demand = self._build_demand(feature)
         return has_displaced_holders(state, feature, demand, state.quotas)
 
-    def count_claimable(self, feature: str, version: str | None = None, options: str = "") -> int:
-        """Return the seats that the codes have left, for a version or a digest of options."""
+    def count_claimable(
+        self,
+        feature: str,
+        version: str | None = None,
+        options: str = "",
+        required: tuple[str, ...] = (),
+    ) -> int:
+        """Return the seats left for a version, a digest of options, or a request's options."""
         claim = ProposedClaim(feature, MAX_SEATS, version=version)
-        demand = self._build_demand(feature, version, options)
+        demand = self._build_demand(feature, version, options, required)
         return Competition(self._context.state, claim, demand).room
 
     def _build_demand(
-        self, feature: str, version: str | None = None, options: str = ""
+        self,
+        feature: str,
+        version: str | None = None,
+        options: str = "",
+        required: tuple[str, ...] = (),
     ) -> TermsDemand:
         groups = self._license_manager.terms.groups(feature).values()
         eligible = (
             each.key
             for each in groups
             if options in ("", each.terms.options)
+            and has_options(each.code.program_options, required)
             and (version is None or reach(each.terms.version) >= reach(version))
         )
         return derive_terms_demand(eligible, ((each.key, each.seats) for each in groups))

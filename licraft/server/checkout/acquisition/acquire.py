@@ -280,6 +280,7 @@ class SeatAcquirer:
             )
             waiter.entry.former_checkout = request.options.former_checkout
             waiter.entry.has_moved = has_moved
+            waiter.entry.request = first
             if request.arrived_s is not None:
                 waiter.entry.tried_s = waiter.began_s - request.arrived_s
         if waited_s:

@@ -23,7 +23,7 @@ from licraft.core.product_version import covers_version
 from licraft.core.seats.pool_held_seats import PoolHeldSeats, booked_seats_id
 from licraft.schema.checkouts import CheckoutRequest
 from licraft.schema.license_proofs import parse_vendor_fingerprints
-from licraft.schema.problems import Problem
+from licraft.schema.problems import OVER_PRICE_TABLE, Problem
 from licraft.server.checkout.model.denial_helpers import build_feature_denial
 from licraft.server.checkout.model.responses import explain_code_status
 from licraft.server.checkout.model.seat_request import SeatRequest, request_own_seats
@@ -525,6 +525,9 @@ class Pricing:
         elif all(each.price.units_for(client_request.count) is None for each in fitting):
             maximum = max(each.price.steps[-1][0] for each in fitting)
             summary = f"{client_request.count} requested, but its price table ends at {maximum}"
+            return build_feature_denial(
+                403, DenialCode.NOT_LICENSED, feature, summary, cause=OVER_PRICE_TABLE
+            )
         else:
             summary = "no price code covers the seats that were booked"
         return build_feature_denial(403, DenialCode.NOT_LICENSED, feature, summary)

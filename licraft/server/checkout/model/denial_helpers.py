@@ -9,6 +9,7 @@ from licraft.schema.problems import (
     NAMED_USERS,
     OVER_LICENSE,
     OVER_LIMIT,
+    OVER_PRICE_TABLE,
     PRODUCT_CAP,
     QUEUED,
     RESERVED,
@@ -31,6 +32,7 @@ _REMEDY_BY_CAUSE: dict[str | None, str] = {
     QUEUED: "waiting in the queue",
     RESERVED: "a checkin, or a smaller reservation in the policy",
     OVER_LIMIT: "a smaller request, or a higher limit in the policy",
+    OVER_PRICE_TABLE: "a smaller request, or a price code for more seats",
     OVER_LICENSE: "more seats in service, or waiting until the excess is checked in",
     NAMED_USERS: "a place among the named users (`licraft named-users`)",
 }
@@ -82,7 +84,8 @@ def _suggest_more_seats(request: CheckoutRequest, problem: Problem) -> str:
     if problem.entitled is not None:  # Only a site sets this.
         return f"more {unit}s in the parent pool, or a higher floor or cap for this site"
     if request.count > total:
-        return f"a license for {format_count(request.count, unit)}: the pool has {total}"
+        needed = f"a license for {format_count(request.count, unit)}"
+        return f"{'a smaller request, or ' if total else ''}{needed}: the pool has {total}"
     missing = request.count - max(0, total - (problem.in_use or 0)) + (problem.reserved or 0)
     if missing <= 0:
         return f"looser borrowing limits: {unit}s are free on other servers"
