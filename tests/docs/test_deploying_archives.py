@@ -7,11 +7,13 @@ import sys
 
 import pytest
 from released.setup_archives import find_archive
+from released.upgrade_fixtures import install_release
 from support.external.archives import build_archive, run
 
 from docs.page import Command
 from docs.reader import Reader
 from licraft import __version__
+from licraft.core.state_version import LATEST_STATE_VERSION
 
 LEFT_ALONE = "no server was changed"
 OLD_CPU = "licraft: alpha: usage reports cannot run on this machine: ... CPU type to host ..."
@@ -106,6 +108,30 @@ def test_a_server_on_an_older_python_is_not_stopped_in_vain(tmp_path):
         ),
         ("ssh alpha systemctl is-active licraft",),
         ("ssh alpha cat /run/licraft-unit/server | cmp - pid",),
+    )
+
+
+@pytest.mark.gate
+def test_a_pool_of_1_1_is_upgraded_only_after_all_servers_have_stopped(tmp_path):
+    (source := tmp_path / "source").mkdir()
+    install_release("3c3c8051", source)
+    # The service's user cannot read the test's directory, so each host gets a copy.
+    select = f"export PYTHONPATH=/opt/source:{source} PYTHONSAFEPATH=1"
+    write_small_archive(tmp_path / "old", select, version="1.1.0", state_version=7)
+    write_small_archive(tmp_path / "new", state_version=LATEST_STATE_VERSION)
+    refusal = "licraft: ... runs licraft 1.1.0, so ...: stop all of them and repeat the upgrade..."
+    own = "/var/lib/licraft-pool"
+    follow(
+        tmp_path,
+        ("sh old/bin/licraft init pool --server a=10.0.0.11 --server b=10.0.0.12",),
+        ("scp -r source a:/opt/source && scp -r source b:/opt/source",),
+        ("licraft deploy --dir pool --ssh '{name}' --archive old",),
+        ("licraft deploy --dir pool --archive new", f"...\n{refusal}{LEFT_ALONE}", 3),
+        (f"""echo '{{"server": "a"}}' > pool/setup.json && scp -r pool a:{own}""",),
+        (f"ssh a {sys.executable} -m licraft setup --yes", f"{refusal}nothing was changed", 3),
+        ("for host in a b; do ssh $host ls /opt/licraft/releases; done", "1.1.0-...\n1.1.0-..."),
+        ("rm pool/setup.json; for host in a b; do ssh $host systemctl stop licraft; done",),
+        ("licraft deploy --dir pool --archive new", "...\n" + "...: installed ...; started\n" * 2),
     )
 
 

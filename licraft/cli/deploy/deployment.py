@@ -12,6 +12,7 @@ from pathlib import Path
 
 import click
 
+from licraft.cli.common.rolling_upgrade import explain_no_rolling_upgrade
 from licraft.cli.common.terminal.errors import DENIED, CommandError
 from licraft.cli.common.terminal.next_steps import licraft_shell_command, quote_path
 from licraft.cli.common.terminal.output import join_names, print_message, sanitize_for_terminal
@@ -27,6 +28,7 @@ from licraft.cli.deploy.targets import (
     LocalTarget,
 )
 from licraft.config.addresses import is_loopback
+from licraft.core.state_version import OLDEST_SERVED_VERSION
 from licraft.errors import PoolUnavailable, SettingsError
 from licraft.provisioning import windows_layout
 from licraft.provisioning.archive import find_own_archive
@@ -255,6 +257,10 @@ class Deployment:
 
     def _prepare_installations(self, machines: list[DeployTarget], *, upload: bool) -> None:
         """Check and upload the archive for all machines, before any server is stopped."""
+        releases = [each.installation.release.info for each in machines if each.installation]
+        is_after_1_2 = any(each.state_version > OLDEST_SERVED_VERSION for each in releases)
+        if is_after_1_2 and (reason := explain_no_rolling_upgrade(self._pool.view)):
+            raise DeployError(f"{reason}; no server was changed")
         versions = [server.version for server in self._pool.view.servers] if self._pool.view else []
         try:
             for machine in machines:

@@ -14,6 +14,7 @@ from typing import Any, BinaryIO
 import click
 
 from licraft.cli.common.parameters.param_types import CountParam, DurationParam
+from licraft.cli.common.rolling_upgrade import explain_no_rolling_upgrade
 from licraft.cli.common.terminal.confirmation import is_interactive
 from licraft.cli.common.terminal.errors import CommandError
 from licraft.cli.common.terminal.output import join_names, print_message
@@ -62,6 +63,7 @@ from licraft.licensing.quoting import one_line
 from licraft.provisioning.archive import list_vendor_keys
 from licraft.provisioning.certificate_renewal import RENEW_BEFORE
 from licraft.provisioning.directory_connection import read_directory_connection
+from licraft.provisioning.pool_directory import read_servers
 from licraft.provisioning.pool_files import DEFAULT_API_PORT, PEER_PORT_OFFSET, PlannedServer
 from licraft.replication.journal import has_stored_log
 from licraft.reports.numpy_support import find_numpy_problem
@@ -309,6 +311,13 @@ def _validate_options(options: _Options, layout: Layout) -> None:
             raise click.UsageError(f"{path} is among the server's own files: choose another place")
 
 
+def _require_rolling_upgrade(layout: Layout) -> None:
+    """Refuse to restart the servers of a grown pool one at a time, if that would split it."""
+    is_grown = layout.has_pool and len(read_servers(layout.pool)) > 1
+    if is_grown and (reason := explain_no_rolling_upgrade(ManagedPool(layout.pool, None).view)):
+        raise DeployError(f"{reason}; nothing was changed")
+
+
 def _set_up(layout: Layout, options: _Options) -> None:
     bundled = [key for file in list_vendor_keys() for key in load_public_keys(file)]
     keys = [*bundled, *(key for file in options.vendor_keys for key in load_public_keys(file))]
@@ -322,6 +331,7 @@ def _set_up(layout: Layout, options: _Options) -> None:
         options.backup_dir.mkdir(0o700, parents=True, exist_ok=True)
         tempfile.TemporaryFile(dir=options.backup_dir).close()
     installer = _choose_installer(layout)
+    _require_rolling_upgrade(layout)
     installer.require_replaceable_program()
     if problem := find_numpy_problem():
         print_message(problem)
