@@ -97,18 +97,6 @@ def run(command, *words):
     return subprocess.run([*command, *words], check=True, stdout=subprocess.PIPE, text=True).stdout
 
 
-def start_with_one_released(pool, python, old):
-    """Form a pool in which only the server `old` runs the release.
-
-    The two others would form it at today's state version, if they were first to reach a quorum.
-    """
-    first, second = (name for name in pool.names if name != old)
-    pool.start(old, run=lambda config: [*python, "-m", "licraft", "run", "--config", str(config)])
-    pool.start(first)
-    pool.wait_ready(first, within_s=PATIENCE_S)
-    pool.start(second)
-
-
 def run_with(python):
     """Return the `run` argument of `ServerPool.start` for a release."""
     return lambda config: [*python, "-m", "licraft", "run", "--config", str(config)]
