@@ -6,6 +6,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 import click
+from click.core import ParameterSource
 
 from licraft.alerts.pool_alerts import advise_on_pool_size
 from licraft.cli.common.parameters.param_types import CountParam
@@ -82,8 +83,9 @@ def _parse_public_url(context: click.Context, parameter: click.Parameter, url: s
 @click.option(
     "--port",
     type=CountParam(1, LAST_PORT),
-    help=f"Without --server: the first API port; default: {DEFAULT_API_PORT}. Peer ports are "
-    f"{PEER_PORT_OFFSET} higher.",
+    default=DEFAULT_API_PORT,
+    show_default=True,
+    help=f"Without --server: the first API port. Peer ports are {PEER_PORT_OFFSET} higher.",
 )
 @click.option(
     "--pool",
@@ -119,7 +121,7 @@ def init(
     directory: Path,
     count: int | None,
     servers: tuple[PlannedServer, ...],
-    port: int | None,
+    port: int,
     pool: str,
     witnesses: tuple[str, ...],
     systemd: bool,
@@ -142,13 +144,14 @@ def init(
     """
     if count and servers:
         raise click.UsageError("--servers and --server: give one of them")
-    if port and servers:
+    source = click.get_current_context().get_parameter_source("port")
+    if servers and source is not ParameterSource.DEFAULT:
         raise click.UsageError("--port and --server: give the ports as NAME=HOST:APIPORT:PEERPORT")
     if len(servers) > MAX_SERVERS:
         raise click.UsageError(
             f"{len(servers)} servers are given; a pool has at most {MAX_SERVERS}"
         )
-    servers = servers or plan_local_servers(count or 3, port or DEFAULT_API_PORT)
+    servers = servers or plan_local_servers(count or 3, port)
     servers = _mark_witnesses(servers, witnesses)
     is_local = all(is_loopback(server.host) for server in servers)
     https = not is_local if https is None else https
