@@ -107,8 +107,9 @@ def with_connection_options[**P, R](
             raise click.UsageError("--connection and --dir cannot be used together")
         # The variables may be left over from another pool, so these options override all of them.
         source = connection or pool_directory
-        is_named = bool(source) or _is_directory_given(click.get_current_context())
-        if is_named and str(ca) == str(Path(os.environ.get("LICRAFT_CA", ""))):
+        context = click.get_current_context()
+        is_named = bool(source) or _is_directory_given(context)
+        if is_named and context.get_parameter_source("ca") is ParameterSource.ENVIRONMENT:
             ca = None
         if ca:
             from licraft.cli.common.parameters.input_files import reject_wrong_file

@@ -1,6 +1,7 @@
 """Pool connection options, tables, and the alerts that `licraft status` shows."""
 
 import json
+from datetime import UTC, datetime
 from operator import itemgetter
 
 import click
@@ -11,6 +12,7 @@ from licraft.alerts.pool_alerts import collect_health_items
 from licraft.cli.common.parameters.options import DEFAULT_URL, PoolOptions, with_pool_options
 from licraft.cli.common.terminal.output import print_json, print_table
 from licraft.cli.main import cli
+from licraft.provisioning.certificate_authority import create_ca
 from licraft.schema.licenses import LicenseView
 from licraft.schema.pool import PoolView
 from licraft.schema.servers import ServerView
@@ -49,6 +51,13 @@ def test_tokens_come_from_the_option_or_a_file_or_the_environment(tmp_path):
     pool = chosen(["--token", "given"], environment)
     assert pool.token == "given"
     assert "given" not in repr(pool)
+
+
+def test_a_pool_directory_overrides_the_ca_of_the_environment_but_not_the_option(tmp_path):
+    (ca := tmp_path / "other.crt").write_text(create_ca("other", datetime.now(UTC)).cert)
+    environment = {"LICRAFT_CA": str(ca)}
+    assert chosen(["--dir", str(tmp_path)], environment).ca is None
+    assert chosen(["--dir", str(tmp_path), "--ca", str(ca)], environment).ca == ca
 
 
 def test_an_empty_token_file_is_refused(tmp_path):
