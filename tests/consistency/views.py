@@ -339,7 +339,9 @@ async def _read_lmstat(reading):
     checkouts = await server.admin.views.list_checkouts(None, None, None)
     is_waiting = any(each.pool_waiting for each in reading.features)
     queue = await server.admin.queue.list_waiting() if is_waiting else QueueList([], 0, {}, [])
-    connection = reading.connect(authorizations=lambda *_, **__: checkouts, queue=lambda *_: queue)
+    connection = reading.connect(
+        authorizations=lambda *_, **__: checkouts, queue=lambda *_, **__: queue
+    )
     selection = lmstat.LmstatSelection(everything=True)
     text = "\n".join(lmstat._build_pool_report(connection.client, view, selection))
     check_wording("lmstat", text)
