@@ -287,11 +287,20 @@ RISKS = {
     "server undrain": [Safe("lets the named server grant seats")],
     "setup": [
         Refuses(
-            "uninstall the server, or lose changes in a restore",
+            "uninstall the server, give up an address, or lose changes in a restore",
             "--yes",
             "integration/cli/test_setup.py::"
             "test_lost_data_is_reported_and_an_uninstalled_server_can_be_restored",
-        )
+        ),
+        Protects(
+            "a firewall's restriction of the port",
+            "unit/cli/setup/test_firewall.py::test_a_mention_in_any_zone_keeps_the_port_closed",
+        ),
+        Protects(
+            "the machine's newer tokens in a restore",
+            "released/upgrades/test_restore_table.py::"
+            "test_a_shared_token_that_was_replaced_on_the_machine_stays_revoked",
+        ),
     ],
     "site add": [Protects("the printed credential", SECRETS)],
     "site join": [

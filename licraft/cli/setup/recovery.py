@@ -225,6 +225,7 @@ def _wait_for_old_seats(
         if each.state.pool_key == backup.state.pool_key
         and (each.state.ttl_index or not each.is_cold)
     ]
+    known_s.append(read_own_server(backup.path / POOL_DIR).settings.ttl_s)
     ttls_s = {"the backups": max([settings.ttl_s, *known_s]), "--ttl": given_s}
     time.sleep(announce_wait(ttls_s, settings.drift))  # Only time ends the seats of a lost server.
 

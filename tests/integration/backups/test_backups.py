@@ -6,11 +6,14 @@ import re
 import shutil
 import stat
 import subprocess
+import sys
 import tarfile
 import time
 from datetime import UTC, datetime, timedelta
 from functools import partial
+from http.server import BaseHTTPRequestHandler, HTTPServer
 from io import BytesIO
+from threading import Thread
 
 import msgspec
 import pytest
@@ -173,6 +176,31 @@ def test_restore_drops_the_files_of_a_surviving_directory_only_if_told_to(pool, 
     run(pool, "pool", "restore", file, "--into", new, "--dir", old)
     assert (new / "client.token").read_text() == (old / "client.token").read_text()
     run(pool, "pool", "restore", file, "--into", new / "x", "--dir", file.parent, status=2)
+
+
+def test_the_backups_token_is_not_sent_to_a_server_that_does_not_know_it(pool, file, tmp_path):
+    run(pool, "pool", "save", file)
+    received = []
+
+    class Stranger(BaseHTTPRequestHandler):
+        def do_GET(self):
+            received.append(self.headers["authorization"])
+            self.send_error(401)
+
+    with HTTPServer(("127.0.0.1", 0), Stranger) as server:
+        Thread(target=server.serve_forever).start()
+        environ = {k: v for k, v in pool.environ.items() if not k.startswith("LICRAFT_")}
+        environ["LICRAFT_SERVERS"] = f"http://127.0.0.1:{server.server_port}"
+        command = [sys.executable, "-m", "licraft", "pool", "restore", file]
+        try:
+            with subprocess.Popen(command, env=environ, cwd=tmp_path) as restore:
+                try:
+                    wait_for(lambda: received, 60, "a request")
+                finally:
+                    restore.kill()
+        finally:
+            server.shutdown()
+    assert not any(pool.admin in header for header in received)
 
 
 def test_a_damaged_key_is_named_by_the_backup_and_by_the_restore(pool, file):

@@ -38,7 +38,7 @@ from released.upgrade_fixtures import RELEASES, install_release
 
 COMMITS = {version: commit for commit, version in RELEASES.items()}
 KINDS = [
-    *itertools.product(("today", "1.1.0"), ("daily", "cold")),
+    *itertools.product(("today", "1.2.0", "1.1.0"), ("daily", "cold")),
     *itertools.product(("1.0.0", "0.6.0"), ("daily",)),
 ]
 """Setup exists since 0.6, and cold backups since 1.1."""
