@@ -1,6 +1,7 @@
 """The customer's page. It needs no account or script, and the key is only ever in a form's body."""
 
 from base64 import b64encode
+from dataclasses import dataclass
 from datetime import date
 from hashlib import sha256
 from html import escape
@@ -19,6 +20,7 @@ ul { padding: 0; }
 li { display: flex; justify-content: space-between; align-items: center; gap: 1rem;
      padding: .75rem 0; border-top: 1px solid #8886; }
 li button { flex: none; }
+[role=status] { padding: .5rem .75rem; border-left: 4px solid #2a7; background: #2a72; }
 [role=alert] { padding: .5rem .75rem; border-left: 4px solid #c33; background: #c332; }
 """
 SECURITY_POLICY = (
@@ -46,32 +48,97 @@ def render_key_form(key: str = "", alert: str = "") -> str:
     return _render(form, alert)
 
 
-def render_machines(
-    key: str, sale: Sale, machines: list[Activation], moves_left: int, alert: str = ""
-) -> str:
-    """Return the page that lists a key's machines."""
+@dataclass(frozen=True, slots=True)
+class KeyStatus:
+    """What the page shows about a key."""
+
+    key: str
+    sale: Sale
+    machines: list[Activation]
+    moves_left: int
+    is_expired: bool
+
+    @property
+    def can_release(self) -> bool:
+        """Whether the page offers to release a machine."""
+        return self.moves_left > 0 and not self.sale.is_canceled
+
+
+def render_machines(status: KeyStatus, released: Activation | None, alert: str = "") -> str:
+    """Return the page that lists a key's machines, and names the one that was just `released`."""
+    sale = status.sale
     end = f"until {date.fromordinal(sale.last_day)}" if sale.last_day else "with no expiry date"
     terms = "canceled" if sale.is_canceled else f"{format_count(sale.machines, 'machine')} {end}"
-    rows = "".join(_render_machine(each, moves_left) for each in machines)
-    form = (
-        f'<input type="hidden" name="key" value="{escape(key)}">'
-        f"<p><b>{escape(sale.product)}</b>: {terms}. {len(machines)} in use.</p><ul>{rows}</ul>"
+    rows = "".join(_render_row(each, status.can_release) for each in status.machines)
+    form = f'<p role="status">Released {_describe(released)}</p>' if released else ""
+    form += (
+        f"{_render_key(status)}<p><b>{escape(sale.product)}</b>: {terms}. "
+        f"{len(status.machines)} in use.</p><p>{_describe_next_step(status)}</p><ul>{rows}</ul>"
     )
-    if not sale.is_canceled:
-        how = "Release a machine to" if len(machines) >= sale.machines else "You can"
-        form += (
-            f"<p>{how} use the key on another machine. This key has "
-            f"{format_count(moves_left, 'release')} left. Each counts for a year.</p>"
-        )
     return _render(form, alert)
 
 
-def _render_machine(machine: Activation, moves_left: int) -> str:
-    name = escape(machine.host or machine.id)
+def render_confirmation(status: KeyStatus, machine: Activation) -> str:
+    """Return the page that asks before a release.
+
+    Only this page has a button that releases, so a double tap cannot release a second machine.
+    """
+    form = (
+        f"{_render_key(status)}<h2>Release this machine?</h2><p>{_describe(machine)}</p>"
+        f"<p>{escape(status.sale.product)} will stop working on it. {_describe_moves(status)}</p>"
+        f'<button>Cancel</button> <button name="release" value="{escape(machine.id)}">'
+        f"Release <bdi>{_name(machine)}</bdi></button>"
+    )
+    return _render(form, "")
+
+
+def _describe_next_step(status: KeyStatus) -> str:
+    if status.sale.is_canceled:
+        return (
+            "This key no longer works. Buy a new key, or contact the vendor if this is a mistake."
+        )
+    if status.is_expired:
+        return "This key has expired. Renew it with the vendor, and then start the application."
+    if len(status.machines) < status.sale.machines:
+        step = "To use the key on another machine, enter it in the application there."
+    elif status.can_release:
+        step = "To use the key on another machine, first release one of these."
+    else:
+        step = "To use the key on another machine, ask the vendor to release one of these."
+    return f"{step} {_describe_moves(status)}"
+
+
+def _describe_moves(status: KeyStatus) -> str:
     return (
-        f"<li><span><bdi>{name}</bdi><small>since {format_timestamp(machine.since_s)[:10]}</small>"
-        f'</span><button name="release" value="{escape(machine.id)}" aria-label="Release {name}"'
-        f"{'' if moves_left else ' disabled'}>Release</button></li>"
+        f"This key has {format_count(status.moves_left, 'release')} left. Each counts for a year."
+    )
+
+
+def _render_key(status: KeyStatus) -> str:
+    return f'<input type="hidden" name="key" value="{escape(status.key)}">'
+
+
+def _render_row(machine: Activation, can_release: bool) -> str:
+    button = (
+        f'<button name="choose" value="{escape(machine.id)}" '
+        f'aria-label="Release {_name(machine)}, ID {escape(machine.id)}">Release…</button>'
+    )
+    return f"<li><span>{_describe(machine)}</span>{button if can_release else ''}</li>"
+
+
+def _name(machine: Activation) -> str:
+    return escape(machine.host) or "unnamed machine"
+
+
+def _describe(machine: Activation) -> str:
+    """Name a machine, with what tells it from others of the same name."""
+    since, seen = (
+        format_timestamp(time_s)[:16].replace("T", " ")
+        for time_s in (machine.since_s, max(machine.since_s, machine.renewed_s))
+    )
+    return (
+        f"<b><bdi>{_name(machine)}</bdi></b><small>Activated {since} UTC</small>"
+        f"<small>Last seen {seen} UTC</small><small>ID {escape(machine.id)}</small>"
     )
 
 

@@ -265,6 +265,10 @@ class ActivationService:
         code = self.directory.read_products().get(sale.product)
         return code is not None and not _has_expired(code, self.wall())
 
+    def is_expired(self, sale: Sale) -> bool:
+        """Return whether a key's last day has passed. Its grace days may still last."""
+        return sale.last_day > 0 and _find_end_s(sale.last_day) <= self.wall()
+
     def _issue_ticket(
         self, sale: Sale, code: LicenseCode, activation: Activation, traits: list[str]
     ) -> OfflineSeat:

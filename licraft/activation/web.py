@@ -157,7 +157,14 @@ def _submit_form(service: ActivationService, body: bytes) -> Response:
     except Refusal as refusal:
         status, alert = refusal.problem.status, str(refusal)
     machines, moves_left = service.store.list_machines(sale.id), service.count_moves_left(sale)
-    return _encode_page(status, page.render_machines(key, sale, machines, moves_left, alert))
+    shown = page.KeyStatus(key, sale, machines, moves_left, service.is_expired(sale))
+    chosen = next((each for each in machines if each.id == fields.get("choose")), None)
+    if chosen and shown.can_release:
+        return _encode_page(status, page.render_confirmation(shown, chosen))
+    released = service.store.find_activation(fields.get("release") or fields.get("choose", ""))
+    if released and not (released.sale == sale.id and released.ended_s):
+        released = None
+    return _encode_page(status, page.render_machines(shown, released, alert))
 
 
 def _read[T](body: bytes, kind: type[T]) -> T:

@@ -119,6 +119,24 @@ def test_moves_are_limited_but_not_the_vendors(shop):
     assert shop.deactivate(shop.activate(key, "e")) is None
 
 
+def test_the_page_gives_the_next_step_for_each_state_of_a_key(shop):
+    key = shop.sell("1 --expires 30d")
+    assert "enter it in the application there" in shop.submit(key=key)
+    for host in "abc":
+        ticket = shop.activate(key, host)
+        assert "first release one of these" in shop.submit(key=key)
+        assert "Release this machine?" in shop.submit(key=key, choose=ticket.id)
+        assert shop.list_hosts() == {"1": [host]}
+        assert f"Released <b><bdi>{host}<" in shop.submit(key=key, release=ticket.id)
+    ticket = shop.activate(key, "d")
+    page = shop.submit(key=key, choose=ticket.id)
+    assert ("ask the vendor to release one" in page, "<button" in page) == (True, False)
+    shop.ahead_s = 32 * DAY_S
+    assert "has expired. Renew it" in shop.submit(key=key)
+    shop.run("cancel 1 --yes")
+    assert "Buy a new key" in shop.submit(key=key)
+
+
 def test_one_customer_can_neither_see_nor_change_another(shop):
     own, other = shop.sell("1"), shop.sell("2")
     mine, theirs = shop.activate(own, "<b>mine"), shop.activate(other, "theirs")
