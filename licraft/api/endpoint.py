@@ -139,7 +139,8 @@ class Endpoint:
         given = {**path, **parse_query(query, names)}
         for parameter in known:
             if parameter.name in given:
-                check_parameter(parameter.name, given[parameter.name], parameter.kind)
+                value = given[parameter.name]
+                check_parameter(parameter.name, value, parameter.kind, parameter.example)
         return sanitize_parameters(given)
 
     async def _await_response(self, result: Awaitable[Any]) -> Response:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from typing import Annotated
+from typing import Annotated, NamedTuple
 
 from msgspec import Meta
 
@@ -38,10 +38,74 @@ RequiredOptions = Annotated[
 """The options that a checkout's license code must have, each as `NAME=VALUE`."""
 
 
-def describe_invalid_field(error: Exception) -> str:
-    """Return msgspec's error message, with a list of characters in place of a simple pattern."""
+_MAX_ECHOED_CHARS = 200
+_SUBJECTS = {
+    "": "the request",
+    "app": "the application's name",
+    "by": "your name",
+    "contacts": "the contact",
+    "from": "the start",
+    "id": "the ID",
+    "mail_to": "the email address",
+    "muted": "the muted topic",
+    "pid": "the process ID",
+    "shown_as": "the pool's name",
+    "to": "the value",
+    "ttl": "the TTL",
+    "until": "the end",
+}
+"""How messages refer to the fields whose names are not ordinary nouns."""
+_KINDS = {
+    "str": "text",
+    "int": "a whole number",
+    "float": "a number",
+    "bool": "true or false",
+    "array": "a list",
+    "object": "an object",
+}
+_BOUNDS = {">=": "at least", "<=": "at most", ">": "more than", "<": "less than"}
 
-    def list_characters(match: re.Match[str]) -> str:
-        return "only the characters " + " ".join(re.findall(r"\w-\w|[^\\]", match[1]))
 
-    return re.sub(r"`str` matching regex '\^\[([^^]+)\]\+\$[^']*'", list_characters, str(error))
+class InvalidField(NamedTuple):
+    """A value that does not match its type."""
+
+    field: str
+    """Its path for programs, such as `client.pid`, or "" for the whole request."""
+    detail: str
+    """What is wrong with it, for people."""
+
+
+def describe_invalid_field(error: Exception, field: str = "", example: str = "") -> InvalidField:
+    """Translate a msgspec validation error. Give `field` if the value was validated by itself."""
+    what, _, where = str(error).partition(" - at `")
+    field = field or where.removesuffix("`").rpartition("$")[2].removeprefix(".")
+    if found := re.fullmatch(r"Object (contains|missing) \w+ field `(.*)`", what, re.DOTALL):
+        field = f"{field}.{found[2]}".removeprefix(".")[:_MAX_ECHOED_CHARS]
+        if found[1] == "contains":
+            return InvalidField(field, f"the request has an unknown field, `{field}`")
+        return InvalidField(field, f"{_name_subject(field)} is missing")
+    detail = f"{_name_subject(field)} {_describe_requirement(what)}"
+    if example and "regex" in what:
+        detail += f"; for example, use {example}"
+    return InvalidField(field[:_MAX_ECHOED_CHARS], detail)
+
+
+def _name_subject(field: str) -> str:
+    name = re.sub(r"\[.*?\]", "", field).rpartition(".")[2]
+    words = name.replace("_", " ")
+    return _SUBJECTS.get(name, f"one of the {words}" if field.endswith("]") else f"the {words}")
+
+
+def _describe_requirement(what: str) -> str:
+    if re.fullmatch(r"Expected `\w+` of length >= 1", what):
+        return "must not be empty"
+    if found := re.fullmatch(r"Expected `(\w+)` (of length )?([<>]=?) (\S+?)(?:\.0)?", what):
+        bound = f"{_BOUNDS[found[3]]} {found[4]}"
+        unit = "characters" if found[1] == "str" else "entries"
+        return f"must have {bound} {unit}" if found[2] else f"must be {bound}"
+    if found := re.match(r"Expected `str` matching regex '\^\[([^^]+)\]\+\$", what):
+        return "may have only the characters " + " ".join(re.findall(r"\w-\w|[^\\]", found[1]))
+    if found := re.match(r"Expected `([\w| ]+)`(?:, got|$)", what):
+        kinds = (_KINDS.get(kind, kind) for kind in found[1].split(" | ") if kind != "null")
+        return f"must be {' or '.join(kinds)}"
+    return "is out of range" if "out of range" in what else "is not valid"

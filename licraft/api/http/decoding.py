@@ -4,7 +4,6 @@ An invalid request raises `InvalidRequestError`, whose message is sent to the cl
 """
 
 import json
-import re
 from collections.abc import Callable
 from typing import Any, Final, cast
 from urllib.parse import parse_qsl
@@ -18,10 +17,6 @@ from licraft.schema.fields import MAX_LICENSE_BYTES, MAX_WAIT_S, describe_invali
 from licraft.util import text_input
 from licraft.util.value_parsing import parse_duration, parse_server_url
 
-_ERROR_LOCATION = re.compile(r"^(?P<what>.*?)(?: - at `(?P<where>.*)`)?$", re.DOTALL)
-_FIELD_ERROR = re.compile(
-    r"^Object (?:contains unknown|missing required) field `(?P<name>.*)`$", re.DOTALL
-)
 _MAX_FIELD_CHARS = 200
 
 
@@ -124,7 +119,7 @@ def _expand_shorthands(body: bytes) -> bytes:
         try:
             fields[name] = _SHORTHAND_PARSERS[name](fields[name])
         except ValueError as error:
-            raise InvalidRequestError(f"`{name}`: expected {error}", name) from None
+            raise InvalidRequestError(f"expected {error}", name) from None
     return msgspec.json.encode(fields)
 
 
@@ -168,7 +163,7 @@ def _find_duplicate_key_with_escapes(body: bytes) -> str | None:
 
 
 def to_request_error(error: Exception) -> InvalidRequestError:
-    """Convert a msgspec error for the client. The path "$.client.pid" becomes "client.pid"."""
+    """Convert a msgspec error for the client."""
     if isinstance(error, RecursionError):
         return InvalidRequestError("the body is nested too deeply")
     if not isinstance(error, msgspec.ValidationError):
@@ -177,16 +172,8 @@ def to_request_error(error: Exception) -> InvalidRequestError:
                 "the body is empty or ends too early: a JSON object is expected"
             )
         return InvalidRequestError(f"the body is not JSON in UTF-8: {error}")
-    match = _ERROR_LOCATION.match(describe_invalid_field(error))
-    what, where = (match["what"], match["where"] or "") if match else (str(error), "")
-    place = where.removeprefix("key in ").removeprefix("$").removeprefix(".")
-    named = _FIELD_ERROR.match(what)
-    if named:
-        place = f"{place}.{named['name']}" if place else named["name"]
-    where_text = f" (at `{place[:_MAX_FIELD_CHARS]}`)" if place else ""
-    return InvalidRequestError(
-        f"{what[: 2 * _MAX_FIELD_CHARS]}{where_text}", place[:_MAX_FIELD_CHARS] or None
-    )
+    field, detail = describe_invalid_field(error)
+    return InvalidRequestError(detail, field or None)
 
 
 def decode_license(body: bytes) -> str:
@@ -227,11 +214,11 @@ def parse_query(query: bytes, known_names: tuple[str, ...]) -> dict[str, str]:
     return values
 
 
-def check_parameter(name: str, value: str, kind: Any) -> None:
+def check_parameter(name: str, value: str, kind: Any, example: str = "") -> None:
     """Raise `InvalidRequestError` if a parameter's value does not match its type."""
     try:
         msgspec.convert(value, kind)
     except msgspec.ValidationError as error:
         raise InvalidRequestError(
-            f"{to_request_error(error).detail} (parameter `{name}`)", name
+            describe_invalid_field(error, name, example).detail, name
         ) from None

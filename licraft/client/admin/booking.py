@@ -96,7 +96,7 @@ def _build_booking_request(
         request = msgspec.convert(fields, kind)
     except msgspec.ValidationError as error:
         raise InvalidRequest(
-            f"booking: {describe_invalid_field(error)}", "invalid_request"
+            "booking: {}: {}".format(*describe_invalid_field(error)), "invalid_request"
         ) from None
     request.client = client
     return request

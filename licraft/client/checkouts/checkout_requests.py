@@ -108,7 +108,7 @@ def _build_checkout_request(
         request = msgspec.convert(body, kind)
     except msgspec.ValidationError as error:
         raise InvalidRequest(
-            f"checkout: {describe_invalid_field(error)}", "invalid_request"
+            "checkout: {}: {}".format(*describe_invalid_field(error)), "invalid_request"
         ) from None
     request.wait = float(wait)
     return request

@@ -54,6 +54,24 @@ def test_bodies_without_repeated_names_are_taken(body, escape):
     assert request.feature == sanitize_name(body["feature"])
 
 
+@pytest.mark.parametrize(
+    ("fields", "field", "detail"),
+    [
+        ({"feature": ""}, "feature", "the feature must not be empty"),
+        ({"feature": "x" * 200}, "feature", "the feature must have at most 128 characters"),
+        ({"count": 0}, "count", "the count must be at least 1"),
+        ({"count": "2"}, "count", "the count must be a whole number"),
+        ({"client": {"pid": []}}, "client.pid", "the process ID must be a whole number"),
+        ({"client": {"usr": ""}}, "client.usr", "the request has an unknown field, `client.usr`"),
+        ({"options": ["fast"]}, "options[0]", "one of the options is not valid"),
+    ],
+)
+def test_an_invalid_field_is_described_without_notation(fields, field, detail):
+    with pytest.raises(InvalidRequestError) as raised:
+        CHECKOUT.decode(json.dumps({"feature": "cad"} | fields).encode())
+    assert (raised.value.field, raised.value.detail) == (field, detail)
+
+
 def test_a_time_may_be_written_as_in_a_configuration():
     assert CHECKOUT.decode(b'{"feature": "cad", "wait": "1m30s"}').wait == 90.0
     assert SERVER.decode(b'{"name": "b", "api": "b:7700", "peer": "b:7800"}').api == "http://b:7700"

@@ -545,9 +545,9 @@ def parse_date_range(parameters: Mapping[str, str], now_s: float) -> ReportDateR
     last = min(given.get("to", today), today)
     first = given.get("from") or default_first_day(datetime(last.year, last.month, last.day), "")
     if first > last:
-        return _invalid_parameter_error("from", f"expected {last} or an earlier date")
+        return _invalid_parameter_error("from", f"the start must be {last} or earlier")
     return ReportDateRange(first, last, name, None)
 
 
 def _invalid_parameter_error(field: str, detail: str) -> Problem:
-    return Problem(400, DenialCode.INVALID_REQUEST, f"{detail} (parameter `{field}`)", field=field)
+    return Problem(400, DenialCode.INVALID_REQUEST, detail, field=field)
