@@ -121,6 +121,8 @@ async def test_both_ends_notify_of_an_outage_and_of_its_end():
                 alerts()[0]["site_lease_expiry"] == alerts()[1]["parent_lease_expiry"] == severity
             )
         assert states() == ("lease_ended",) * 2
+        ends = company.admin.site_views.get_site("lyon"), admin_of(site).site_views.get_parent()
+        assert [sum(each.leased for each in view.features) for view in ends] == [0, 0]
         views = admin_of(site).views
         summary = format_pool_summary(views.pool_status(), views.list_features().features)
         assert summary.endswith("has ended: no seats can be granted")

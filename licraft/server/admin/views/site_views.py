@@ -137,12 +137,13 @@ class SiteViews:
             if not seats.deployed and name not in uplink.catalog.limits:
                 continue
             view = _build_feature_view(name, uplink.catalog.limits)
-            view.uncounted = seats.is_unlimited
-            view.leased = 0 if seats.has_unlimited_seats else seats.deployed
+            has_lease = not self._seat_counter.has_lease_ended(name)
+            view.uncounted = has_lease and seats.is_unlimited
+            view.leased = seats.deployed if has_lease and not seats.has_unlimited_seats else 0
             view.in_use = self._seat_counter.count(seats).taken
             found = self._leased_seats.features().get(name)
             lease = uplink.leases.get(name)
-            if found and lease and len(found.classes) > 1:
+            if has_lease and found and lease and len(found.classes) > 1:
                 leased = (each for each in found.classes if each.id in lease.kept)
                 view.classes = [_build_class_view(c.code, lease.kept[c.id]) for c in leased]
             if seats.deployed and age_s is not None:
