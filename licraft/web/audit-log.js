@@ -9,16 +9,15 @@ import { updateView, view, viewUrl } from "./router.js";
 import { pool } from "./state.js";
 import { Table } from "./table.js";
 
-/** Build a column that describes a field and shows the stored value as a tooltip. */
-const textColumn = (title, sortKey, field, kind, words = (record) => record[field]) => ({
+const textColumn = (title, sortKey, kind, words) => ({
   title,
   sortKey,
   kind,
   value: words,
-  cell: (record) => html`<bdi title=${record[field]}>${words(record)}</bdi>`,
+  cell: (record) => html`<bdi>${words(record)}</bdi>`,
 });
 
-const ACTION_COLUMN = textColumn("Action", "what", "what", "wraps what", actionText);
+const ACTION_COLUMN = textColumn("Action", "what", "wraps what", actionText);
 
 /** The state that a change affected, after and before the change. */
 function StateChange({ record }) {
@@ -34,10 +33,10 @@ const COLUMNS = [
     value: (record) => record.number,
     cell: (record) => formatTime(record.time),
   },
-  textColumn("User", "who", "who", "wraps", actorText),
-  textColumn("Address", "from", "where", "wide"),
+  textColumn("User", "who", "wraps", actorText),
+  textColumn("Address", "from", "wide", (record) => record.where),
   { ...ACTION_COLUMN, cell: (record) => html`${ACTION_COLUMN.cell(record)}<${StateChange} record=${record} />` },
-  textColumn("Result", "outcome", "outcome", "wraps", outcomeText),
+  textColumn("Result", "outcome", "wraps", outcomeText),
 ];
 
 export function AuditLogView() {

@@ -18,7 +18,9 @@ const SETTINGS = {
 };
 
 const formatSeats = (number, feature) => `${formatCount(Math.abs(number), unitOf(feature))} of ${feature}`;
-const formatDistribution = (distribution) => formatList(distribution.replaceAll(":", " ").split("^"), Infinity);
+/** Turn the log's notation for maps, lists and fields, such as `alpha:9^beta:1`, into `alpha 9, beta 1`. */
+const withoutNotation = (stored) =>
+  stored.replace(/_s=([\d.]+)/g, " $1 s").replace(/\^:?|\+/g, ", ").replace(/=|:(?!\d\d(:|Z))/g, " ").trim();
 
 function describeSettings({ settings = "" }) {
   const named = settings.split(",").flatMap((name) => SETTINGS[name] ?? []);
@@ -29,7 +31,7 @@ function describeSettings({ settings = "" }) {
 const ACTIONS = {
   install_license: ({ sequence, codes }) => sequence && `installed license file ${sequence} with ${formatCount(Number(codes), "code")}`,
   install_policy: ({ number }) => number && `installed policy ${number}`,
-  sync_ldap_groups: ({ accepted }) => (accepted ? `accepted the removals from the LDAP groups ${accepted}` : "synchronized the LDAP groups"),
+  sync_ldap_groups: ({ accepted }) => (accepted ? `accepted the removals from the LDAP groups ${withoutNotation(accepted)}` : "synchronized the LDAP groups"),
   set_pool: describeSettings,
   add_administrator: ({ name, role }) => name && `created a token for ${name} (${roleLabel(role)})`,
   remove_administrator: ({ name }) => name && `revoked the token of ${name}`,
@@ -44,12 +46,12 @@ const ACTIONS = {
   signal_server: ({ server, signal }) =>
     ({ reload: `reloaded the files of ${server}`, restart: `restarted ${server}`, stop: `shut down ${server}` })[signal],
   prefer_leader: ({ server }) => server && `made ${server} the leader`,
-  set_leader_priority: ({ servers }) => servers && `set the leader priority to ${servers.replaceAll("+", ", ")}`,
+  set_leader_priority: ({ servers }) => servers && `set the leader priority to ${withoutNotation(servers)}`,
   record_backup: () => "backed up the pool",
   add_server: ({ server }) => server && `added the server ${server}`,
   remove_server: ({ server }) => server && `removed the server ${server}`,
   set_distribution: ({ feature, distribution }) =>
-    feature && (distribution ? `distributed ${feature}: ${formatDistribution(distribution)}` : `cleared the distribution of ${feature}`),
+    feature && (distribution ? `distributed ${feature}: ${withoutNotation(distribution)}` : `cleared the distribution of ${feature}`),
   add_allocations: ({ feature, count: number, server }) =>
     feature &&
     (number < 0 ? `retired ${formatSeats(number, feature)}` : `put ${formatSeats(number, feature)} into service`) +
@@ -68,7 +70,7 @@ const ACTIONS = {
 
 const describe = (change) => change && ACTIONS[change.action]?.(change.params ?? {});
 
-export const actionText = ({ change, what }) => capitalize(describe(change) || what);
+export const actionText = ({ change, what }) => capitalize(describe(change) || withoutNotation(what));
 
 /** Who made a change: the user's name and the kind of token, without the token's fingerprint. */
 export function actorText({ change, who }) {
@@ -83,13 +85,19 @@ const HIDDEN_FIELDS = ["sha256", "license", "codes", "policy", "role", "changing
 const LABELS = { entitled: "licensed", commuters: "offline or booked", free: "in the free pool" };
 const FLAG_VALUES = new Map([["True", "yes"], ["False", "no"]]);
 
+function formatValue({ name, value }) {
+  if (["contact", "shown_as"].includes(name)) return value; // Free text.
+  if (name === "mail_to") return value.replace(/(@[^+]*)\+/g, "$1, ");
+  return FLAG_VALUES.get(value) ?? withoutNotation(name === "muted" ? value.replaceAll("_", " ") : value);
+}
+
 /** Format the state that a record stores; `when` is "before" or "after". */
 export function stateText(record, when) {
-  if (!record.change) return record[when];
+  if (!record.change) return withoutNotation(record[when]);
   return (record.change[when] ?? [])
     .filter(({ name, value }) => value && !HIDDEN_FIELDS.includes(name))
-    .map(({ name, feature, value }) => [LABELS[name] ?? name.replaceAll("_", " "), feature, FLAG_VALUES.get(value) ?? value].filter(Boolean).join(" "))
-    .join(", ");
+    .map(({ name, feature, value }) => [LABELS[name] ?? name.replaceAll("_", " "), feature, formatValue({ name, value })].filter(Boolean).join(" "))
+    .join("; ");
 }
 
 export function outcomeText({ change, outcome: stored }) {
@@ -102,6 +110,6 @@ export function outcomeText({ change, outcome: stored }) {
 /** The text for an event: the description of its audit record if it has one, otherwise its own text. */
 export function eventText(event) {
   const did = describe(event.change);
-  if (!did) return event.text || event.kind;
+  if (!did) return event.change ? withoutNotation(event.text) : event.text || event.kind;
   return `${actorText(event)} ${did}${event.change.effect === "done" ? "" : ` (${outcomeText(event)})`}`;
 }

@@ -115,8 +115,19 @@ function emptyActivityText() {
   return live.value ? "No activity yet." : "Not connected.";
 }
 
+/** A request has a `waiting` event for each attempt and each server. Keep the latest. Guests may know it only by its place. */
+function withoutRepeatedWaits(newestFirst) {
+  const nextKind = new Map();
+  return newestFirst.filter(({ kind, client, feature, count, place }) => {
+    const request = `${client?.id || place} ${feature} ${count}`;
+    const isRepeated = kind === "waiting" && nextKind.get(request) === kind;
+    nextKind.set(request, kind);
+    return !isRepeated;
+  });
+}
+
 export function RecentActivity() {
-  const result = events.value.filter(isWorthShowing).slice(0, MAX_EVENTS);
+  const result = withoutRepeatedWaits(events.value.filter(isWorthShowing)).slice(0, MAX_EVENTS);
   return html`<section aria-labelledby="events">
     <h3 id="events">Recent activity</h3>
     <ul class="lines events">

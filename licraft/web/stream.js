@@ -99,6 +99,7 @@ async function* readEvents(query, reader, signal) {
     signal,
   });
   streamLimitReached.value = response.status === 429;
+  if (response.status === 400) [reader.lastEventId, checkoutsHidden.value] = ["", false]; // Repeating it would not help.
   if (!response.ok) return;
   yield null;
   const parts = response.body.pipeThrough(new TextDecoderStream()).getReader();

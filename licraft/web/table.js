@@ -3,8 +3,6 @@
 import { html, useEffect, useMemo, useRef, useState } from "./library.js";
 
 const VIRTUALIZE_ABOVE = 200;
-/** The row height of a long table. Must match style.css. */
-const ROW_PX = 40;
 /** The rendered window moves by this many rows at a time. A larger step would not fit into one frame. */
 const STEP_ROWS = 6;
 /** The number of extra rows rendered above and below the visible ones. */
@@ -21,7 +19,7 @@ const compare = (a, b) => (typeof a === "number" ? a - b : collator.compare(a, b
  */
 export function Table({ label, kind, columns, rows, sort, onSort, whole = false }) {
   const [step, setStep] = useState(0);
-  const [height, setHeight] = useState(innerHeight);
+  const [{ height, rowPx }, setSize] = useState({ height: innerHeight, rowPx: 40 });
   const list = useRef(null);
   const sorted = useMemo(() => {
     const value = columns.find((column) => sortKeyOf(column) === sort.replace(/^-/, ""))?.value;
@@ -31,15 +29,17 @@ export function Table({ label, kind, columns, rows, sort, onSort, whole = false 
   const long = !whole && rows.length > VIRTUALIZE_ABOVE;
   useEffect(() => {
     if (!long) return;
-    const resized = new ResizeObserver(([{ contentRect }]) => setHeight(contentRect.height));
+    const resized = new ResizeObserver(([{ contentRect, target }]) =>
+      setSize({ height: contentRect.height, rowPx: parseFloat(getComputedStyle(target).getPropertyValue("--row")) || rowPx }),
+    );
     resized.observe(list.current);
     return () => resized.disconnect();
-  }, [long]);
+  }, [long, columns.length]);
   const changeSort = (by) => {
     list.current.scrollTop = 0;
     onSort(by);
   };
-  const drawn = long ? Math.ceil(height / ROW_PX) + STEP_ROWS + 2 * OVERSCAN_ROWS : rows.length;
+  const drawn = long ? Math.ceil(height / rowPx) + STEP_ROWS + 2 * OVERSCAN_ROWS : rows.length;
   const first = Math.max(0, Math.min(step * STEP_ROWS - OVERSCAN_ROWS, rows.length - drawn));
   const after = Math.max(0, rows.length - first - drawn);
   return html`<div
@@ -48,7 +48,7 @@ export function Table({ label, kind, columns, rows, sort, onSort, whole = false 
     tabindex="0"
     role="region"
     aria-label=${label}
-    onScroll=${({ target }) => setStep(Math.floor(target.scrollTop / ROW_PX / STEP_ROWS))}
+    onScroll=${({ target }) => setStep(Math.floor(target.scrollTop / rowPx / STEP_ROWS))}
   >
     <table class=${kind} aria-rowcount=${rows.length + 1}>
       <thead>
@@ -57,14 +57,14 @@ export function Table({ label, kind, columns, rows, sort, onSort, whole = false 
         </tr>
       </thead>
       <tbody>
-        <${Spacer} key="/before" rows=${first} />
+        <${Spacer} key="/before" height=${first * rowPx} />
         ${sorted
           .slice(first, first + drawn)
           .map(
             (row, at) =>
               html`<${Row} key=${row.id || first + at} columns=${columns} row=${row} at=${first + at} />`,
           )}
-        <${Spacer} key="/after" rows=${after} />
+        <${Spacer} key="/after" height=${after * rowPx} />
       </tbody>
     </table>
   </div>`;
@@ -82,8 +82,7 @@ const Row = ({ columns, row, at }) =>
     [columns, row, at],
   );
 
-const Spacer = ({ rows }) =>
-  rows > 0 && html`<tr aria-hidden="true" style=${{ height: `${rows * ROW_PX}px` }} />`;
+const Spacer = ({ height }) => height > 0 && html`<tr aria-hidden="true" style=${{ height: `${height}px` }} />`;
 
 function HeaderCell({ column, sort, onSort }) {
   const { title, kind, value } = column;

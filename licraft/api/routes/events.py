@@ -15,7 +15,7 @@ from licraft.schema.administrators import ADMINISTERS, READS, Me
 from licraft.schema.audit import AuditView
 from licraft.schema.events import EventKind, EventList, PoolEvent
 from licraft.schema.failovers import FailoverList, TransferList
-from licraft.schema.fields import Name, ShortText
+from licraft.schema.fields import Name
 from licraft.schema.problems import Problem
 from licraft.server.admin.views.event_subscriptions import SubscriberCategory
 from licraft.server.license_server import LicenseServer
@@ -28,6 +28,8 @@ _REDACTED_TEXTS = {
 
 
 _StreamPosition = Annotated[str, Meta(max_length=1024)]
+_EventKinds = Annotated[str, Meta(max_length=1024)]
+"""Long enough for a list of every kind."""
 
 
 def _watch_events(
@@ -74,7 +76,7 @@ ROUTES: tuple[Route, ...] = (
                 "alpha.1797854400.812,beta.1797854400.77,",
             ),
             Parameter("last", "query", SmallLimit, "Start with this many recent events", "50"),
-            Parameter("kind", "query", ShortText, "Filter by event kinds", "granted,denied"),
+            Parameter("kind", "query", _EventKinds, "Filter by event kinds", "granted,denied"),
             Parameter("feature", "query", Name, "Filter by feature", "cad"),
             Parameter("user", "query", Name, "Filter by user", "ann"),
             Parameter("server", "query", Name, "Filter by server", "alpha"),
