@@ -7,6 +7,7 @@ import pytest
 from support.real.processes import ServerPool
 
 from page.browser import chromium, missing
+from page.errors import BROWSER_ERRORS
 from page.helpers import EXPECT_TIMEOUT_MS, XSS_NAME, BrowserPages
 
 if TYPE_CHECKING:
@@ -14,14 +15,28 @@ if TYPE_CHECKING:
 
 
 @pytest.fixture(scope="module")
-def browser() -> Iterator[Browser]:
+def browser_flags() -> tuple[str, ...]:
+    return ()
+
+
+@pytest.fixture(scope="module")
+def browser(browser_flags: tuple[str, ...]) -> Iterator[Browser]:
     if reason := missing():
         pytest.skip(reason)
     from playwright.sync_api import expect
 
     expect.set_options(timeout=EXPECT_TIMEOUT_MS)
-    with chromium() as started:
+    with chromium(*browser_flags) as started:
+        BROWSER_ERRORS.watch(started)
         yield started
+
+
+@pytest.fixture(autouse=True)
+def _fail_on_browser_errors(request: pytest.FixtureRequest) -> Iterator[None]:
+    """Fail on any error that no `browser_errors` mark of the test declares."""
+    yield
+    marks = request.node.iter_markers("browser_errors")
+    assert BROWSER_ERRORS.take_unexpected(each for mark in marks for each in mark.args) == []
 
 
 @pytest.fixture(scope="module")
@@ -54,7 +69,7 @@ def pages(browser: Browser, pool: ServerPool) -> Iterator[BrowserPages]:
 
 @pytest.fixture
 def open_ui(pages: BrowserPages, pool: ServerPool) -> Iterator[Any]:
-    """Open a view, and afterward check for script errors, CSP violations and external requests."""
+    """Open a view, and afterward check for external requests."""
 
     def open_ui(view: str = "#/", **options: Any) -> Page:
         return pages.open_separate(view, **options) if options else pages.shared(view)
@@ -64,7 +79,6 @@ def open_ui(pages: BrowserPages, pool: ServerPool) -> Iterator[Any]:
     assert [
         url for url in pages.requested_urls if not url.startswith(tuple(pool.urls.values()))
     ] == []
-    assert pages.errors == []
     for name in pool.names:
         if not pool.running(name):
             pool.start(name)

@@ -6,8 +6,10 @@ from typing import TYPE_CHECKING, Any
 
 from support.real.processes import ServerPool
 
+from page.errors import BROWSER_ERRORS
+
 if TYPE_CHECKING:
-    from playwright.sync_api import Browser, ConsoleMessage, Page
+    from playwright.sync_api import Browser, Page
 
 AXE = next((Path(__file__).parent / "vendor").glob("axe-*.js"))
 XSS_NAME = '<img src=x onerror="window.hit=1">'
@@ -18,7 +20,7 @@ LOAD_TIMEOUT_MS = 600_000
 
 
 class BrowserPages:
-    """Opens pages in the browser, and records the URLs that they request and their errors."""
+    """Opens pages in the browser, and records the URLs that they request."""
 
     def __init__(self, browser: Browser, pool: ServerPool) -> None:
         self._browser = browser
@@ -26,13 +28,15 @@ class BrowserPages:
         self._shared: Page | None = None
         self._separate: list[Page] = []
         self.requested_urls: set[str] = set()
-        self.errors: list[str] = []
 
     def shared(self, view: str) -> Page:
         """Return the page that many tests share: an administrator's session on alpha."""
         if self._shared is None:
             self._shared = self._open(view)
-        elif not self._shared.url.endswith(view):
+            return self._shared
+        BROWSER_ERRORS.flush()
+        BROWSER_ERRORS.idle.discard(self._shared)
+        if not self._shared.url.endswith(view):
             self._shared.goto(f"{self._pool.urls['alpha']}/{view}")
         return self._shared
 
@@ -42,7 +46,10 @@ class BrowserPages:
         return self._separate[-1]
 
     def close_separate(self) -> None:
-        """Close all pages except the shared one."""
+        """Close all pages except the shared one, which is idle until a test asks for it again."""
+        BROWSER_ERRORS.flush()
+        if self._shared:
+            BROWSER_ERRORS.idle.add(self._shared)
         while self._separate:
             self._separate.pop().context.close()
 
@@ -69,15 +76,9 @@ class BrowserPages:
             "request",
             lambda request: self.requested_urls.add(request.url.replace(host, "127.0.0.1")),
         )
-        page.on("pageerror", lambda error: self.errors.append(str(error)))
-        page.on("console", self._record_csp_violation)
         before(page)
         page.goto(f"{self._pool.urls[at].replace('127.0.0.1', host)}/{view}")
         return page
-
-    def _record_csp_violation(self, message: ConsoleMessage) -> None:
-        if "Content Security" in message.text:
-            self.errors.append(message.text)
 
 
 def feature_row(page: Page, feature: str) -> Any:

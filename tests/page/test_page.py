@@ -9,6 +9,7 @@ from support.real.processes import wait_for
 from licraft.licensing.codes import make_code
 from licraft.licensing.received_licenses import ADDITIVE_NOTE
 from page.browser import missing
+from page.errors import NO_TOKEN, OUTAGE
 from page.helpers import (
     NO_TOLERANCE,
     SEARCH_LABEL,
@@ -197,6 +198,7 @@ def test_control_and_bidi_characters_in_names_are_replaced(open_ui, pool):
 # -- permissions --------------------------------------------------------------------------
 
 
+@pytest.mark.browser_errors(NO_TOKEN)
 def test_sign_in_stores_the_token_only_in_the_tab(open_ui, pool):
     page = open_ui(token="")
     field = page.get_by_label("Access token")
@@ -233,6 +235,7 @@ def test_an_administrator_revokes_a_checkout(open_ui, pool):
     assert users == ["eve"]
 
 
+@pytest.mark.browser_errors("403 DELETE /v1/authorizations/.*")
 def test_a_change_without_the_admin_token_shows_the_servers_error(open_ui, pool):
     page = open_ui("#/feature/sim", at="beta")
     page.get_by_role("button", name="Revoke the checkout of eve").click()
@@ -300,6 +303,7 @@ def test_an_administrator_drains_and_undrains_a_server(open_ui, pool):
     expect(page.get_by_role("button", name="Drain gamma")).to_be_visible()
 
 
+@pytest.mark.browser_errors("422 POST /v1/license/preview")
 def test_a_license_code_is_previewed_before_it_is_added(open_ui, pool):
     page = open_ui()
     page.get_by_role("button", name="Install license").click()
@@ -400,6 +404,7 @@ def test_everything_can_be_reached_by_keyboard(open_ui):
 # -- server failures (these run last) -----------------------------------------------------
 
 
+@pytest.mark.browser_errors(OUTAGE)
 def test_a_leader_failure_appears_without_a_reload(open_ui, pool):
     leader, other = pool.leader(), pool.followers()[0]
     page = open_ui("#/", at=other)
@@ -412,6 +417,7 @@ def test_a_leader_failure_appears_without_a_reload(open_ui, pool):
     assert f"{leader} is down" in page.title()
 
 
+@pytest.mark.browser_errors(OUTAGE)
 def test_the_web_ui_fails_over_to_another_server_and_back(open_ui, pool):
     page = open_ui("#/feature/sim?wall=1", at="alpha")
     expect(feature_row(page, "sim")).to_be_visible()

@@ -11,6 +11,7 @@ from support.real.processes import ServerPool, wait_for
 from licraft.alerts.alerts import make_alert
 from licraft.schema.pool import Topic
 from page.browser import missing
+from page.errors import OUTAGE
 from page.helpers import (
     SEARCH_LABEL,
     XSS_NAME,
@@ -135,6 +136,7 @@ def test_reloading_a_server_is_reported_and_logged(open_ui, pool):
             assert pool.ask("alpha", method, f"/v1/servers/beta/{part}", token=token).status == 403
 
 
+@pytest.mark.browser_errors(OUTAGE, "409 GET /v1/servers/gamma/log")
 def test_clients_keep_their_seats_across_a_restart_and_a_shutdown(open_ui, pool):
     seat = pool.grant("gamma", "sim", client={"user": "kept"})
     start = pool.incarnation("gamma", "alpha")
@@ -215,6 +217,7 @@ def test_an_import_is_previewed_before_it_is_applied(open_ui, pool, tmp_path):
     click_buttons(page, "Cancel")
 
 
+@pytest.mark.browser_errors(OUTAGE)
 def test_a_new_pool_is_restored_from_an_export_with_its_offline_seats(
     open_ui, browser, pool, tmp_path
 ):
@@ -236,7 +239,7 @@ def test_a_new_pool_is_restored_from_an_export_with_its_offline_seats(
         page.get_by_role("dialog").get_by_role("button", name="Import").click()
         expect(page.locator(".done")).to_contain_text("Imported the saved state")
         sim = new.feature("alpha", "sim")
-        assert (sim["deployed"], sim["commuters"], pages.errors) == (30, 1, [])
+        assert (sim["deployed"], sim["commuters"]) == (30, 1)
     finally:
         pages.close_separate()
         new.close()

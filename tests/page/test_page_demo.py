@@ -8,6 +8,7 @@ from support.real.processes import wait_for
 
 from licraft.client import Client, LicraftError
 from page.browser import missing
+from page.errors import OUTAGE
 from page.helpers import accessibility_problems
 
 if reason := missing():
@@ -20,10 +21,10 @@ pytestmark = pytest.mark.gate
 TIMEOUT_S = 60.0
 
 
+@pytest.mark.browser_errors(OUTAGE)
 def test_a_visitor_controls_the_demo_even_after_killing_the_pages_server(browser, tmp_path):
     with run_demo(tmp_path) as demo, browser.new_context() as context, Client(demo.urls) as client:
-        page, errors = context.new_page(), []
-        page.on("pageerror", errors.append)
+        page = context.new_page()
         page.set_viewport_size({"width": 1366, "height": 650})  # A laptop, less the browser's bars.
         page.goto(f"{demo.urls[0]}/#/use")
         expect(page.get_by_role("note")).to_contain_text("Simulated usage")
@@ -71,7 +72,6 @@ def test_a_visitor_controls_the_demo_even_after_killing_the_pages_server(browser
             wait_for(lambda: is_led(alpha), TIMEOUT_S, "alpha is back")
         assert "server alpha exited: killed by SIGKILL" in demo.read_output()
         assert "Traceback" not in demo.read_output()
-        assert errors == []
 
 
 def is_led(client: Client) -> bool:

@@ -9,6 +9,7 @@ from support.real.processes import wait_for
 
 from licraft.licensing.codes import make_code
 from page.browser import missing
+from page.errors import NO_TOKEN, OUTAGE
 from page.helpers import (
     NO_TOLERANCE,
     SEARCH_LABEL,
@@ -107,6 +108,7 @@ def test_a_drained_pool_of_two_is_not_healthy_and_needs_a_witness(open_ui, make_
     expect(page.get_by_text("It needs a third server or a witness.")).to_be_visible()
 
 
+@pytest.mark.browser_errors("429 GET /v1/events")
 def test_the_web_ui_polls_when_the_event_stream_limit_is_reached(open_ui):
     def reject_event_stream(page):
         page.route("**/v1/events*", lambda route: route.fulfill(status=429, json={}))
@@ -116,6 +118,7 @@ def test_the_web_ui_polls_when_the_event_stream_limit_is_reached(open_ui):
     expect(page.locator(".events")).to_contain_text("too many viewers")
 
 
+@pytest.mark.browser_errors(OUTAGE)
 def test_the_view_recovers_after_the_browser_was_offline(open_ui, pool):
     page = open_ui("#/feature/cad", at="beta")
     expect(page.get_by_role("region", name="Holders of cad")).to_be_visible()
@@ -134,6 +137,7 @@ def test_the_view_recovers_after_the_browser_was_offline(open_ui, pool):
     assert accessibility_problems(page) == []
 
 
+@pytest.mark.browser_errors(OUTAGE, "console: .* blocked by CORS policy: .*")
 def test_a_wall_display_that_cannot_fail_over_keeps_its_last_data(open_ui, pool):
     page = open_ui("#/?wall=1", host="localhost")
     expect(headline(page)).to_contain_text("cad is full.")
@@ -147,6 +151,7 @@ def test_a_wall_display_that_cannot_fail_over_keeps_its_last_data(open_ui, pool)
     assert "localhost" in page.url
 
 
+@pytest.mark.browser_errors(OUTAGE)
 def test_an_open_dialog_submits_to_the_failover_server(open_ui, pool):
     page = open_ui("#/", at="gamma")
     click_buttons(page, "Install license")
@@ -158,6 +163,7 @@ def test_an_open_dialog_submits_to_the_failover_server(open_ui, pool):
     expect(feature_row(page, "mesh")).to_be_visible()
 
 
+@pytest.mark.browser_errors(OUTAGE, NO_TOKEN)
 def test_signing_out_after_a_failover_redirects_to_a_running_server(open_ui, pool):
     page = open_ui("#/holders", at="gamma")
     expect(page.locator(".live")).to_have_text("live")
@@ -167,6 +173,7 @@ def test_signing_out_after_a_failover_redirects_to_a_running_server(open_ui, poo
     expect(page).to_have_url(re.compile(f"({pool.urls['alpha']}|{pool.urls['beta']})/#/holders"))
 
 
+@pytest.mark.browser_errors(OUTAGE)
 def test_no_seats_are_shown_as_free_without_a_quorum(open_ui, pool):
     page = open_ui("#/", at="alpha")
     free = feature_row(page, "sim").locator(".free")
@@ -209,6 +216,7 @@ def test_without_a_leader_the_headline_says_if_an_election_is_possible(
     expect(page.locator(".say")).to_contain_text(f"{len(reachable)} of 3 servers reachable.")
 
 
+@pytest.mark.browser_errors(OUTAGE)
 def test_a_server_that_only_the_browser_cannot_reach_is_not_reported_as_down(open_ui, pool):
     page = open_ui("#/", at="gamma")
     expect(page.locator(".say")).to_contain_text("All 3 servers are up")
@@ -220,6 +228,7 @@ def test_a_server_that_only_the_browser_cannot_reach_is_not_reported_as_down(ope
     expect(page.locator(".say")).to_contain_text("All 3 servers are up")
 
 
+@pytest.mark.browser_errors(NO_TOKEN, "401 POST /v1/license/preview")
 def test_a_rotated_token_prompts_for_sign_in_and_keeps_typed_input(open_ui, pool):
     page, wall = open_ui("#/", at="alpha"), open_ui("#/?wall=1", at="alpha")
     expect(feature_row(wall, "cad")).to_be_visible()

@@ -31,6 +31,7 @@ def pool(tmp_path_factory):
         pool.close()
 
 
+@pytest.mark.browser_errors("403 POST /v1/features/cad/named-users")
 def test_an_administrator_adds_and_removes_users(open_ui):
     page = open_ui("#/feature/cad")
     cad, dialog = feature_row(page, "cad"), page.get_by_role("dialog")

@@ -7,6 +7,7 @@ import pytest
 from support.real.processes import wait_for
 
 from page.browser import missing
+from page.errors import OUTAGE
 from page.helpers import feature_row
 
 if reason := missing():  # No browser is installed. The gate installs one, and fails on a skip.
@@ -19,6 +20,7 @@ pytestmark = pytest.mark.gate
 POLICY = "number: 1\nrules:\n- limit: cad\n  for: bob\n  each: 4\n"
 
 
+@pytest.mark.browser_errors(OUTAGE)
 def test_a_request_blocked_by_a_limit_is_listed_and_does_not_delay_others(open_ui, pool):
     assert pool.ask("alpha", "PUT", "/v1/policy", {"text": POLICY}).status == 200
     assert pool.ask("alpha", "PUT", "/v1/pool", {"public": True}).status == 200

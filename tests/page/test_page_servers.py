@@ -12,6 +12,7 @@ from support.real.processes import READY_S, ServerPool, wait_for
 
 from licraft.client import Client
 from page.browser import missing
+from page.errors import OUTAGE
 from page.helpers import (
     XSS_NAME,
     accessibility_problems,
@@ -101,6 +102,7 @@ def checking_out_and_in(pool, server):
         load.result()
 
 
+@pytest.mark.browser_errors(OUTAGE)
 def test_the_table_and_the_record_match_what_clients_experience_when_the_leader_dies(open_ui, pool):
     wait_for(lambda: pool.leader() == "alpha", READY_S, "alpha leads")
     page = open_ui("#/servers", at="gamma", timezone_id="Asia/Tokyo")

@@ -12,6 +12,7 @@ from licraft.client import Client
 from licraft.errors import NotProved
 from licraft.offline.connection_file import read_connection
 from licraft.util.outgoing_tls import create_outgoing_context
+from page.errors import NO_TOKEN
 from page.helpers import accessibility_problems, click_buttons
 
 expect = pytest.importorskip("playwright.sync_api").expect
@@ -37,6 +38,7 @@ def download(page, button):
     return started.value
 
 
+@pytest.mark.browser_errors(NO_TOKEN, "422 POST /v1/license/preview")
 def test_checklist_leads_to_the_first_proved_seat(open_ui, pool, monkeypatch):
     page = open_ui(token="", ignore_https_errors=True, viewport={"width": 390, "height": 800})
     expect(page.get_by_text("/etc/licraft/admin.token")).to_be_visible()

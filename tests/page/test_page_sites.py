@@ -8,6 +8,7 @@ from support.real.site_processes import add_site, join, relay_to, wait_until_usa
 
 from licraft.cli.site.site_file import read_site_file
 from page.browser import missing
+from page.errors import OUTAGE
 from page.helpers import (
     SEARCH_LABEL,
     XSS_NAME,
@@ -49,6 +50,7 @@ def site(tmp_path):
     yield from run_pool(tmp_path)
 
 
+@pytest.mark.browser_errors(OUTAGE)
 def test_both_ends_show_the_site_and_the_parent_writes_it_off(open_ui, browser, pool, site):
     with Network("site", "parent") as network:
         join(site, add_site(pool, "lyon", floor=4, cap=7), urls=relay_to(network, pool))
@@ -68,7 +70,7 @@ def test_both_ends_show_the_site_and_the_parent_writes_it_off(open_ui, browser, 
     expect(headline(there)).to_contain_text("No contact with the parent pool")
     there.get_by_role("link", name="Show the connection").click()
     expect(there.get_by_label("Connection")).to_contain_text("runs on its own with 4 cad until")
-    assert (accessibility_problems(there), at_site.errors) == ([], [])
+    assert accessibility_problems(there) == []
     at_site.close_separate()
 
     here.get_by_role("list", name="Sites").get_by_role("link", name="lyon").click()
@@ -80,6 +82,7 @@ def test_both_ends_show_the_site_and_the_parent_writes_it_off(open_ui, browser, 
     expect(open_ui("#/log").locator("main")).to_contain_text("Wrote off the site lyon")
 
 
+@pytest.mark.browser_errors(OUTAGE)
 def test_the_parent_adds_a_site_limits_it_and_manages_its_holders(open_ui, pool, site):
     page = open_ui("#/settings", viewport={"width": 390, "height": 800})
     dialog = page.get_by_role("dialog")

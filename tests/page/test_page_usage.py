@@ -20,7 +20,8 @@ from support.runner.dates import today
 
 from licraft.licensing.codes import make_code
 from licraft.server.usage.log_files import UsageFiles
-from page.browser import chromium, missing
+from page.browser import missing
+from page.errors import OUTAGE
 
 if reason := missing():
     pytest.skip(reason, allow_module_level=True)
@@ -35,12 +36,6 @@ REPORT_TIMEOUT_MS = 90_000
 PHONE = {"viewport": {"width": 390, "height": 800}, "color_scheme": "dark"}
 
 
-@pytest.fixture(scope="module")
-def browser():
-    with chromium() as started:
-        yield started
-
-
 @pytest.fixture
 def pool(share_for_a_day, tmp_path):
     changed = "support.patches.gated_counting"
@@ -51,8 +46,8 @@ def pool(share_for_a_day, tmp_path):
 
 @pytest.fixture
 def open_ui(browser, pool):
-    """Open a view, and afterward check that there were no script errors or CSP violations."""
-    contexts, errors = [], []
+    """Open a view in a new page."""
+    contexts = []
 
     def open_ui(view="#/use", at=pool, token=None, **options):
         contexts.append(browser.new_context(timezone_id="UTC", **options))
@@ -62,18 +57,12 @@ def open_ui(browser, pool):
         )
         page = contexts[-1].new_page()
         page.set_default_timeout(REPORT_TIMEOUT_MS)
-        page.on("pageerror", lambda error: errors.append(str(error)))
-        page.on(
-            "console",
-            lambda message: "Content Security" in message.text and errors.append(message.text),
-        )
         page.goto(f"{at.urls['alpha']}/{view}")
         return page
 
     yield open_ui
     for context in contexts:
         context.close()
-    assert errors == []
 
 
 def expect_headline(page, headline):
@@ -165,6 +154,7 @@ def test_yesterdays_denials_are_listed_with_reasons_and_download_as_csv(open_ui)
     assert (saved[0]["feature"], saved[-1]["user"]) == ("sim", f"'{FORMULA}")
 
 
+@pytest.mark.browser_errors("400 GET /v1/usage/report")
 def test_pending_partial_empty_and_failed_reports_are_explained(open_ui, pool):
     gate = pool.directory / "data" / "alpha" / "gate"
     gate.touch()
@@ -189,6 +179,7 @@ def test_pending_partial_empty_and_failed_reports_are_explained(open_ui, pool):
     page.get_by_text("or an earlier date").wait_for()
 
 
+@pytest.mark.browser_errors("403 GET /v1/usage/report", "net::ERR_FAILED /v1/usage/report")
 def test_the_report_prompts_for_a_token_and_retries_after_a_network_error(open_ui, pool):
     page = open_ui(token=pool.client)
     expect_headline(page, "Usage reports are for administrators.")
@@ -225,6 +216,7 @@ def test_a_week_and_18_months_are_sorted_and_saved_as_json(open_ui):
 
 
 @pytest.mark.soak
+@pytest.mark.browser_errors(OUTAGE)
 def test_2000_features_with_long_names_and_gaps_in_the_log_print_on_one_page(open_ui, tmp_path):
     many = {f"com.example.suite.simulation.nonlinear.solver-{n}": 1500 for n in range(1997)}
     time = f"{today() - timedelta(1)}T20:00:00Z"
@@ -258,6 +250,7 @@ def test_2000_features_with_long_names_and_gaps_in_the_log_print_on_one_page(ope
         pool.close()
 
 
+@pytest.mark.browser_errors(OUTAGE)
 def test_the_forecast_lists_licenses_that_expire_within_a_year(open_ui, tmp_path):
     pool = start_server_with_usage(tmp_path / "pool", year(200))
     try:
@@ -275,6 +268,7 @@ def test_the_forecast_lists_licenses_that_expire_within_a_year(open_ui, tmp_path
         pool.close()
 
 
+@pytest.mark.browser_errors(OUTAGE)
 def test_products_show_what_the_units_are_needed_for(open_ui, tmp_path):
     lines = product_days(today() - timedelta(25), 25)
     pool = start_server_with_usage(tmp_path / "pool", lines, {"units": 100})
@@ -301,6 +295,7 @@ def test_products_show_what_the_units_are_needed_for(open_ui, tmp_path):
         pool.close()
 
 
+@pytest.mark.browser_errors(OUTAGE)
 def test_a_parent_shows_its_sites_and_can_select_one(open_ui, tmp_path):
     pool = start_server_with_usage(tmp_path / "pool", year(10))
     try:

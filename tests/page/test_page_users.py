@@ -11,6 +11,7 @@ from support.real.processes import wait_for
 from licraft.licensing.codes import make_code
 from licraft.offline.ticket import parse_ticket
 from page.browser import missing
+from page.errors import NO_TOKEN, OUTAGE
 from page.helpers import (
     SEARCH_LABEL,
     XSS_NAME,
@@ -201,6 +202,7 @@ def test_a_release_request_is_shown_to_the_holder(open_ui, pool):
     assert len(pool.holders("alpha", "?user=bob")) == 1
 
 
+@pytest.mark.browser_errors("403 POST /v1/releases")
 def test_a_user_releases_their_own_seat_where_the_policy_allows_it(open_ui, pool):
     install_policy(pool, "- self_release: cad\n  for: bob\n")
     page = open_ui("#/?find=bob", token=pool.client)
@@ -265,6 +267,7 @@ def test_the_print_layout_has_bars_and_no_buttons(open_ui):
 # -- administration -----------------------------------------------------------------------
 
 
+@pytest.mark.browser_errors("404 DELETE /v1/authorizations/.*")
 def test_all_seats_of_a_host_are_revoked_in_one_step(open_ui, pool):
     for at, host in enumerate(["ws5", "ws5", "ws5", "ws55"]):
         client = {"user": f"max{at}", "host": host}
@@ -282,6 +285,7 @@ def test_all_seats_of_a_host_are_revoked_in_one_step(open_ui, pool):
     expect(page.locator(".done")).to_contain_text("The checkout of max3 had already ended.")
 
 
+@pytest.mark.browser_errors("400 POST /v1/policy/preview")
 def test_a_policy_is_previewed_installed_and_undone(open_ui, pool):
     install_policy(pool, "- deny: sim\n  for: carl\n")
     before = pool.get("alpha", "/v1/policy")
@@ -369,6 +373,11 @@ def test_the_audit_log_describes_each_change(open_ui, pool):
             {"name": "uwe", "role": "reads"},
         ),
         "Revoked the token of uwe": ("DELETE", "administrators/uwe"),
+        "Distributed sim: alpha 20, beta 10": (
+            "PUT",
+            "features/sim/distribution",
+            {"distribution": {"alpha": 20, "beta": 10}},
+        ),
         "Reloaded the files of beta": ("POST", "servers/beta/reload"),
     }
     for method, path, *body in changes.values():
@@ -378,7 +387,7 @@ def test_the_audit_log_describes_each_change(open_ui, pool):
     for message in (*changes, "Installed license file 1 with 3 codes", "Installed policy "):
         expect(log).to_contain_text(message)
     expect(log).not_to_contain_text(
-        re.compile("(id|name|server|license|policy)=|sha256|[0-9a-f]{8}")
+        re.compile("(id|name|server|license|policy)=|sha256|[0-9a-f]{8}|alpha:|\\^")
     )
 
 
@@ -397,8 +406,8 @@ def test_the_audit_log_is_described_from_its_fields_not_its_text(open_ui, pool):
     new, old = (page.get_by_role("row").nth(at) for at in (1, 2))
     expect(new).to_contain_text(re.compile("admin token.*Set the pool's name.*as Acme, Inc.*done"))
     expect(new).not_to_contain_text("reworded")
-    expect(new).to_contain_text("as Acme, Inc, public yes.")
-    expect(old).to_contain_text(re.compile("Set pool shown_as=Acme, Inc.*as Acme, Inc.*done"))
+    expect(new).to_contain_text("as Acme, Inc; public yes.")
+    expect(old).to_contain_text(re.compile("Set pool shown_as Acme, Inc.*as Acme, Inc.*done"))
 
 
 def test_events_and_denials_are_described_from_their_fields_not_their_text(open_ui, pool):
@@ -429,6 +438,7 @@ def test_events_and_denials_are_described_from_their_fields_not_their_text(open_
     expect(page.locator("main")).not_to_contain_text(re.compile("reworded|revoked a checkout"))
 
 
+@pytest.mark.browser_errors(NO_TOKEN)
 def test_a_personal_token_is_created_audited_and_revoked(open_ui, pool):
     page = open_ui("#/settings")
     click_buttons(page, "Add an administrator")
@@ -446,6 +456,7 @@ def test_a_personal_token_is_created_audited_and_revoked(open_ui, pool):
     expect(own.locator(".warning")).to_contain_text("Your token is no longer valid")
 
 
+@pytest.mark.browser_errors(NO_TOKEN)
 def test_guests_see_as_much_as_the_settings_allow(open_ui, pool):
     update_settings(pool, contact="Erika, 4711")
     guest = open_ui("#/feature/cad", token="")
@@ -500,6 +511,7 @@ def test_a_waiting_user_sees_their_queue_position(open_ui, pool):
         expect(answer).to_contain_text("otto is 2nd in the queue for cad")
 
 
+@pytest.mark.browser_errors(OUTAGE)
 def test_a_test_notification_is_sent(open_ui, pool):
     response, script = pool.directory / "told", pool.directory / "tell"
     script.write_text(f"#!/bin/sh\ncat >> '{response}'\n")

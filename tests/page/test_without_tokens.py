@@ -3,16 +3,12 @@
 import threading
 from collections.abc import Iterator
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
-from typing import TYPE_CHECKING
 
 import pytest
 from support.real.processes import ServerPool
 
-from page.browser import chromium, missing
+from page.browser import missing
 from page.helpers import click_buttons
-
-if TYPE_CHECKING:
-    from playwright.sync_api import Browser
 
 if reason := missing():
     pytest.skip(reason, allow_module_level=True)
@@ -42,10 +38,9 @@ def pool(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServerPool]:
 
 
 @pytest.fixture(scope="module")
-def browser() -> Iterator[Browser]:
-    """A browser that resolves `evil.example` to the loopback address."""
-    with chromium("--host-resolver-rules=MAP evil.example 127.0.0.1") as started:
-        yield started
+def browser_flags() -> tuple[str, ...]:
+    """Make the browser resolve `evil.example` to the loopback address."""
+    return ("--host-resolver-rules=MAP evil.example 127.0.0.1",)
 
 
 @pytest.fixture(scope="module")
@@ -69,7 +64,8 @@ def website() -> Iterator[str]:
     server.server_close()
 
 
-def test_another_origin_cannot_check_out_seats(browser: Browser, pool: ServerPool, website: str):
+@pytest.mark.browser_errors("403 POST /v1/.*")
+def test_another_origin_cannot_check_out_seats(browser, pool: ServerPool, website: str):
     url = pool.urls["alpha"]
     page = browser.new_page()
     page.goto(website)
@@ -82,7 +78,8 @@ def test_another_origin_cannot_check_out_seats(browser: Browser, pool: ServerPoo
     page.close()
 
 
-def test_dns_rebinding_is_rejected(browser: Browser, pool: ServerPool, website: str):
+@pytest.mark.browser_errors("403 GET /(favicon.ico)?", "403 POST /v1/authorizations")
+def test_dns_rebinding_is_rejected(browser, pool: ServerPool, website: str):
     url = pool.urls["alpha"].replace("127.0.0.1", "evil.example")
     page = browser.new_page()
     page.goto(url)
@@ -91,7 +88,7 @@ def test_dns_rebinding_is_rejected(browser: Browser, pool: ServerPool, website: 
     page.close()
 
 
-def test_the_pools_own_web_ui_can_make_changes(browser: Browser, pool: ServerPool):
+def test_the_pools_own_web_ui_can_make_changes(browser, pool: ServerPool):
     page = browser.new_page()
     page.goto(pool.urls["alpha"].replace("127.0.0.1", "localhost"))
     click_buttons(page, "Install license")
@@ -103,7 +100,7 @@ def test_the_pools_own_web_ui_can_make_changes(browser: Browser, pool: ServerPoo
 
 
 @pytest.mark.parametrize("token", ["", "left-over"], ids=["no token", "stale token"])
-def test_settings_warn_that_anyone_has_full_access(browser: Browser, pool: ServerPool, token: str):
+def test_settings_warn_that_anyone_has_full_access(browser, pool: ServerPool, token: str):
     page = browser.new_page()
     page.add_init_script(f"sessionStorage.setItem('licraft-token', '{token}')")
     page.goto(f"{pool.urls['alpha']}/#/settings")
