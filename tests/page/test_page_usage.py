@@ -176,7 +176,7 @@ def test_pending_partial_empty_and_failed_reports_are_explained(open_ui, pool):
     page.get_by_label("From").fill(str(today()))
     page.get_by_role("button", name="Show", exact=True).click()
     expect_headline(page, "Could not load the report.")
-    page.get_by_text("or an earlier date").wait_for()
+    page.get_by_text("the start must be").wait_for()
 
 
 @pytest.mark.browser_errors("403 GET /v1/usage/report", "net::ERR_FAILED /v1/usage/report")
