@@ -41,7 +41,7 @@ PREFLIGHT = Response(
         (b"access-control-allow-methods", b"GET, POST, PUT, DELETE"),
         (
             b"access-control-allow-headers",
-            b"Authorization, Content-Type, If-None-Match, Last-Event-ID, Licraft-User",
+            b"Authorization, Content-Type, If-Match, If-None-Match, Last-Event-ID, Licraft-User",
         ),
         (b"access-control-max-age", b"600"),
     ),
@@ -69,7 +69,7 @@ class ResponseOptions:
         return _add_headers(
             response,
             (b"access-control-allow-origin", self.origin),
-            (b"access-control-expose-headers", b"Date, Retry-After"),
+            (b"access-control-expose-headers", b"Date, ETag, Retry-After"),
             (b"vary", b"Origin"),
         )
 

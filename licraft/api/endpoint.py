@@ -7,10 +7,12 @@ import asyncio
 import inspect
 import logging
 from collections.abc import Awaitable, Callable, Coroutine, Mapping
+from dataclasses import replace
 from typing import Any, Final
 
 from licraft.api.access import AccessControl, AccessLevel
 from licraft.api.concurrency_limit import ConcurrencyLimit
+from licraft.api.etags import wrap_with_etag
 from licraft.api.guests import guest_route_variants
 from licraft.api.http.decoding import (
     BodyDecoder,
@@ -47,13 +49,14 @@ class Endpoint:
         self._server = server
         self._access = access
         self._extra_callers = route.effective_extra_callers
+        handler = wrap_with_etag(route)
         self._handler: RouteHandler = (
-            ConcurrencyLimit(route.handler) if route.method == "GET" else route.handler
+            ConcurrencyLimit(handler) if route.method == "GET" else handler
         )
         self._success_status = next(iter(route.responses))
         self._decode = _make_body_decoder(route.request)
         forms = (
-            list(guest_route_variants(route))
+            list(guest_route_variants(replace(route, has_etag=False)))
             if route.extra_callers is ExtraAllowedRoles.NOBODY
             else []
         )

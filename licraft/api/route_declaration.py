@@ -40,6 +40,17 @@ class Parameter:
     """Whether generated clients take it as an argument. Otherwise OpenAPI has it only as text."""
 
 
+IF_MATCH = Parameter(
+    "If-Match",
+    "header",
+    str,
+    "the `ETag` of the response on which the change is based",
+    '"3f9c0a7be214-17"',
+    is_argument=False,
+)
+"""Makes a route's change conditional (see `api.etags`)."""
+
+
 @dataclass(frozen=True, slots=True, eq=False)  # The router compares routes for each request.
 class Route:
     """The declaration of one API route: method, path, access level, handler and responses."""
@@ -63,6 +74,8 @@ class Route:
     """Who may use the route in addition to the holders of the token that `access` requires."""
     details: str = ""
     """What the summary and the types do not say, for the OpenAPI document and the manual."""
+    has_etag: bool = False
+    """Whether changes are based on the response. Such a route must change nothing itself."""
 
     @property
     def effective_extra_callers(self) -> ExtraAllowedRoles:

@@ -15,7 +15,7 @@ from licraft.api.http.proxies import HEADER as FORWARDED_FOR
 from licraft.api.http.proxies import Network, client_address
 from licraft.api.http.request import Request
 from licraft.api.http.response import Response
-from licraft.api.route_declaration import Route
+from licraft.api.route_declaration import IF_MATCH, Route
 from licraft.api.routes import CLIENT_ROUTES
 from licraft.api.web_ui import WebUi
 from licraft.core.command_outcomes import DenialCode
@@ -160,6 +160,8 @@ class Router:
         headers = {_USER_HEADER: relayed.user}
         if relayed.authorization is not None:
             headers[b"authorization"] = relayed.authorization
+        if relayed.if_match is not None:
+            headers[b"if-match"] = relayed.if_match.encode("latin-1")
         request = Request(relayed.method, quote(relayed.path).encode(), headers, keep_alive=False)
         request.query = relayed.query
         routed = self._resolve_path(request, relayed.address, ResponseOptions())
@@ -263,8 +265,9 @@ async def _relay_request(
     relay: RequestRelay, server: str, request: Request, routed: RoutedRequest, body: bytes
 ) -> Response:
     caller = routed.authorization, routed.user, routed.address
+    if_match = routed.parameters.get(IF_MATCH.name)
     result = await relay.send(
-        server, RelayedRequest(request.method, request.path, request.query, *caller, body)
+        server, RelayedRequest(request.method, request.path, request.query, *caller, body, if_match)
     )
     if isinstance(result, Problem):
         return build_problem_response(result)

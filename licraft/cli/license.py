@@ -311,7 +311,7 @@ def install(
     if (text := received.file) is None:
         raise click.UsageError("--alone needs a license file, not only license codes")
     with pool_options.create_client() as client:
-        with prefix_license_errors(file):
+        with prefix_license_errors(file), client.unless_changed():
             try:
                 installed = _install_file(client, text, yes, alone, force)
             except LicenseError as error:
@@ -404,7 +404,7 @@ def rollback(pool_options: PoolOptions, to: int | None, yes: bool) -> None:
     licraft license rollback --token-file admin.token
     licraft license rollback --to 7
     """
-    with pool_options.create_client() as client:
+    with pool_options.create_client() as client, client.unless_changed():
         preview = client.preview_license_rollback(to)
         _confirm_losses(preview.changes, yes, f"a rollback to file number {preview.to}")
         try:
@@ -558,7 +558,7 @@ def _add_codes(
 
     codes = _select_codes_to_add(texts) if texts[1:] else texts
     what = "the code is" if len(codes) == 1 else f"{len(codes)} codes are"
-    with pool_options.create_client() as client:
+    with pool_options.create_client() as client, client.unless_changed():
         _confirm_losses(client.preview_license("\n".join(codes)), yes)
         if len(codes) == 1:
             installed = client.add_code(codes[0].strip(), distribution, threshold)

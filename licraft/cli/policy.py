@@ -171,7 +171,8 @@ def install(pool_options: PoolOptions, file: str, anyway: bool, yes: bool) -> No
     licraft policy install policy.yaml --token-file admin.token
     """
     text, read = _read_policy_file(file)
-    with pool_options.create_client() as client:
+    with pool_options.create_client() as client, client.unless_changed():
+        client.policy()  # The policy that this one replaces.
         preview = _preview_policy(client, text, read)
         if not pool_options.as_json:
             _print_policy_preview(preview)

@@ -29,6 +29,7 @@ from uuid import uuid4
 
 from msgspec.structs import replace
 
+from licraft.client.admin.conditional import BASIS, Basis
 from licraft.client.admin.parent_pool import AT_SITE
 from licraft.client.argument_validation import (
     CallSite,
@@ -749,6 +750,7 @@ class AsyncClient(AsyncOfflineMethods):
         """
         link = self._router.selected
         assert link is not None
+        basis = BASIS.get() or Basis()
         is_backup = path == "/v1/saved"  # A backup of a large pool is slow.
         timeout_s = self._read_timeout_s * (60 if is_backup or is_slow else 3 if changes else 1)
 
@@ -765,6 +767,7 @@ class AsyncClient(AsyncOfflineMethods):
                 content_type=content_type,
                 user=f"{self.info.user}@{self.info.host}" if changes else "",
                 gate=gate,
+                if_match=basis.etag if changes else "",
             )
 
         walk = link.selector.iter_servers(self._clock)
@@ -790,6 +793,7 @@ class AsyncClient(AsyncOfflineMethods):
                 raise build_unknown_outcome_error() if maybe_executed else response
             if not isinstance(response, RetryableFailure):
                 link.record_success(outcome.url, path, response)
+                basis.note(outcome)
                 return (response,)
             refusals.append(response)
             may_repeat = response.is_repeatable and not link.selector.is_direct(outcome.url)

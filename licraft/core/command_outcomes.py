@@ -33,6 +33,7 @@ class DenialCode(StrEnum):
     EXCEEDS_ENTITLEMENT = "exceeds_entitlement"
     STALE_SEQUENCE = "stale_sequence"
     INVALID_LICENSE = "invalid_license"
+    PRECONDITION_FAILED = "precondition_failed"
     OUTCOME_UNKNOWN = "outcome_unknown"
     INTERNAL = "internal"
 

@@ -162,6 +162,15 @@ def parse_audit_change(
     )
 
 
+def describe_actor(who: str) -> str:
+    """Return the `who` of an audit record as the subject of a sentence."""
+    if shared := _SHARED_TOKEN.fullmatch(who):
+        return shared[2] or f"someone with the {shared[1]} token"
+    if anybody := re.fullmatch(r"anybody(?: \((.*)\))?", who, re.DOTALL):
+        return anybody[1] or "someone"
+    return _PERSONAL_TOKEN.sub("", who)
+
+
 def _parse_audit_params(action: str, fields: str) -> dict[str, str]:
     if action == "set_pool":
         return {"settings": ",".join(name for name in _SETTINGS if f" {name}=" in f" {fields}")}

@@ -114,6 +114,7 @@ async function sendOnce(path, { timeoutMs = TIMEOUT_MS, ...options }) {
       text += part.value;
     }
     const result = /json/.test(response.headers.get("Content-Type")) && text ? JSON.parse(text) : null;
+    if (result && response.headers.has("ETag")) Object.defineProperty(result, "etag", { value: response.headers.get("ETag") });
     if (response.ok) return result;
     throw new ApiError(response.status, result ?? {});
   } finally {
@@ -121,11 +122,14 @@ async function sendOnce(path, { timeoutMs = TIMEOUT_MS, ...options }) {
   }
 }
 
-/** Send a request and return the JSON body. Throws ApiError, or a network error if there is no response. */
-export async function apiRequest(path, { body, ...options } = {}) {
+/**
+ * Send a request and return the JSON body. Throws ApiError, or a network error if there is no response.
+ * A change that is `basedOn` an earlier result fails with 412 if someone has changed its subject since.
+ */
+export async function apiRequest(path, { body, basedOn, ...options } = {}) {
   const sent = typeof body === "object" ? JSON.stringify(body) : body;
   try {
-    return await send(path, { ...options, body: sent, headers: headers() });
+    return await send(path, { ...options, body: sent, headers: headers(basedOn?.etag && { "If-Match": basedOn.etag }) });
   } catch (error) {
     if (error.status === 401) {
       error.message = "a valid token is required: sign in"; // The server's text is for API clients.

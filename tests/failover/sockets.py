@@ -55,6 +55,7 @@ class Link:
     """
 
     tls = certificate_issuer = None
+    etag = ""
 
     def __init__(self, world, client, peer):
         self.world, self.client, self.peer, self.sock = world, client, peer, self

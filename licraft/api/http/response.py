@@ -58,6 +58,7 @@ PROBLEM_TITLES: dict[str, str] = {
     DenialCode.EXCEEDS_ENTITLEMENT: "More seats than the license grants",
     DenialCode.STALE_SEQUENCE: "The license file is not newer",
     DenialCode.INVALID_LICENSE: "The license file cannot be used",
+    DenialCode.PRECONDITION_FAILED: "Someone else has changed this in the meantime",
     DenialCode.OUTCOME_UNKNOWN: "The outcome is not known",
     DenialCode.INTERNAL: "The server failed",
 }

@@ -18,7 +18,7 @@ from licraft.api.openapi.schemas import (
     collect_field_descriptions,
     make_schema_portable,
 )
-from licraft.api.route_declaration import Parameter, Route
+from licraft.api.route_declaration import IF_MATCH, Parameter, Route
 from licraft.api.routes import CLIENT_ROUTES, ROUTES
 from licraft.api.routes.health import Health
 from licraft.core.command_outcomes import DenialCode
@@ -343,6 +343,8 @@ def _describe_operation(route: Route) -> dict[str, Any]:
         described["parameters"] = [_describe_parameter(p) for p in arguments]
     others = (p for p in route.parameters if not p.is_argument)
     notes = [route.details, *(f"Optional {p.location} {p.name}: {p.description}." for p in others)]
+    if route.has_etag:
+        notes.append("The response has an ETag.")
     if description := " ".join(notes).strip():
         described["description"] = description
     if route.request is not None:
@@ -396,6 +398,8 @@ def _error_codes_by_status(route: Route) -> dict[int, tuple[DenialCode, ...]]:
         common[401] = (DenialCode.NOT_AUTHORIZED,)
     if route.access is AccessLevel.ADMIN:
         common[403] = (DenialCode.NOT_AUTHORIZED,)
+    if IF_MATCH in route.parameters:
+        common[412] = (DenialCode.PRECONDITION_FAILED,)
     if route.request is not None:
         common[413] = (DenialCode.TOO_LARGE,)
         common[431] = (DenialCode.TOO_LARGE,)

@@ -4,7 +4,7 @@ from typing import Any
 
 from licraft.api.access import AccessLevel
 from licraft.api.roles import CURRENT_CALLER
-from licraft.api.route_declaration import Parameter, Route, RouteWithBody
+from licraft.api.route_declaration import IF_MATCH, Parameter, Route, RouteWithBody
 from licraft.api.routes.common import NOT_COMMITTED
 from licraft.core.command_outcomes import DenialCode
 from licraft.schema.administrators import (
@@ -36,6 +36,7 @@ ROUTES: tuple[Route, ...] = (
         handler=lambda server, *_: server.admin.administrators.list_administrators(),
         responses={200: AdministratorList},
         problems={},
+        has_etag=True,
     ),
     RouteWithBody(
         name="add_administrator",
@@ -50,6 +51,7 @@ ROUTES: tuple[Route, ...] = (
         request=AdministratorRequest,
         responses={201: AdministratorToken},
         problems={409: (DenialCode.INVALID_REQUEST,), **NOT_COMMITTED},
+        parameters=(IF_MATCH,),
     ),
     Route(
         name="remove_administrator",
@@ -64,6 +66,7 @@ ROUTES: tuple[Route, ...] = (
         problems={404: (DenialCode.NOT_FOUND,), **NOT_COMMITTED},
         parameters=(
             Parameter("name", "path", AdministratorName, "The administrator's name", "erika"),
+            IF_MATCH,
         ),
     ),
 )

@@ -3,7 +3,7 @@
 from typing import Any
 
 from licraft.api.access import AccessLevel
-from licraft.api.route_declaration import Route, RouteWithBody
+from licraft.api.route_declaration import IF_MATCH, Route, RouteWithBody
 from licraft.api.routes.common import NOT_COMMITTED
 from licraft.core.command_outcomes import DenialCode
 from licraft.schema.pool import SavedPool, SavedUsage, SettingChanges
@@ -41,6 +41,7 @@ ROUTES: tuple[Route, ...] = (
         request=SavedPool,
         responses={204: None},
         problems={409: (DenialCode.INVALID_REQUEST,), **NOT_COMMITTED},
+        parameters=(IF_MATCH,),
     ),
     RouteWithBody(
         name="preview_settings",
@@ -52,6 +53,7 @@ ROUTES: tuple[Route, ...] = (
         request=SavedPool,
         responses={200: SettingChanges},
         problems={503: (DenialCode.NO_QUORUM,)},
+        has_etag=True,
     ),
     RouteWithBody(
         name="import_settings",
@@ -63,6 +65,7 @@ ROUTES: tuple[Route, ...] = (
         request=SavedPool,
         responses={200: SettingChanges},
         problems=NOT_COMMITTED,
+        parameters=(IF_MATCH,),
     ),
     RouteWithBody(
         name="restore_usage",

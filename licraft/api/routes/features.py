@@ -5,7 +5,7 @@ from typing import Annotated, Any
 from msgspec import Meta
 
 from licraft.api.access import AccessLevel
-from licraft.api.route_declaration import Parameter, Route, RouteWithBody
+from licraft.api.route_declaration import IF_MATCH, Parameter, Route, RouteWithBody
 from licraft.api.routes.common import (
     FEATURE,
     INDEX,
@@ -71,6 +71,7 @@ ROUTES: tuple[Route, ...] = (
         responses={200: FeatureView},
         problems={404: (DenialCode.UNKNOWN_FEATURE,), 503: (DenialCode.NO_QUORUM,)},
         parameters=(FEATURE, INDEX),
+        has_etag=True,
     ),
     Route(
         name="feature_changes",
@@ -156,7 +157,7 @@ ROUTES: tuple[Route, ...] = (
         request=DistributionRequest,
         responses={200: FeatureView},
         problems=_ALLOCATION_ERRORS,
-        parameters=(FEATURE,),
+        parameters=(FEATURE, IF_MATCH),
     ),
     RouteWithBody(
         name="add_allocations",
@@ -170,7 +171,7 @@ ROUTES: tuple[Route, ...] = (
         request=AllocationsRequest,
         responses={200: FeatureView},
         problems=_ALLOCATION_ERRORS,
-        parameters=(FEATURE,),
+        parameters=(FEATURE, IF_MATCH),
     ),
     RouteWithBody(
         name="bound_borrowing",
@@ -184,7 +185,7 @@ ROUTES: tuple[Route, ...] = (
         request=BorrowingRequest,
         responses={200: FeatureView},
         problems=_ALLOCATION_ERRORS,
-        parameters=(FEATURE,),
+        parameters=(FEATURE, IF_MATCH),
     ),
 )
 

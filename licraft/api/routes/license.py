@@ -6,7 +6,7 @@ from typing import Annotated, Any, Literal
 from msgspec import Meta
 
 from licraft.api.access import AccessLevel
-from licraft.api.route_declaration import Parameter, Route, RouteWithBody
+from licraft.api.route_declaration import IF_MATCH, Parameter, Route, RouteWithBody
 from licraft.api.routes.checkouts import list_checkouts
 from licraft.api.routes.common import (
     INDEX,
@@ -112,6 +112,7 @@ ROUTES: tuple[Route, ...] = (
         responses={200: LicenseDocument},
         problems={503: (DenialCode.NO_QUORUM,)},
         parameters=(INDEX,),
+        has_etag=True,
     ),
     RouteWithBody(
         name="install_license",
@@ -127,7 +128,7 @@ ROUTES: tuple[Route, ...] = (
         request=str,
         responses={200: Installed},
         problems=_INSTALL_ERRORS,
-        parameters=(_ALONE_PARAMETER, _FORCE_PARAMETER, _ADD_PARAMETER),
+        parameters=(_ALONE_PARAMETER, _FORCE_PARAMETER, _ADD_PARAMETER, IF_MATCH),
     ),
     RouteWithBody(
         name="preview_license",
@@ -148,6 +149,7 @@ ROUTES: tuple[Route, ...] = (
             503: (DenialCode.NO_QUORUM,),
         },
         parameters=(_ALONE_PARAMETER,),
+        has_etag=True,
     ),
     Route(
         name="preview_license_rollback",
@@ -170,6 +172,7 @@ ROUTES: tuple[Route, ...] = (
             503: (DenialCode.NO_QUORUM,),
         },
         parameters=(_TO_PARAMETER,),
+        has_etag=True,
     ),
     RouteWithBody(
         name="roll_back_license",
@@ -181,6 +184,7 @@ ROUTES: tuple[Route, ...] = (
         request=RollbackRequest,
         responses={200: Installed},
         problems=_INSTALL_ERRORS,
+        parameters=(IF_MATCH,),
     ),
     Route(
         name="license_updates",
@@ -191,6 +195,7 @@ ROUTES: tuple[Route, ...] = (
         handler=lambda server, *_: server.admin.license_updates.list_vendors(),
         responses={200: LicenseUpdateList},
         problems={},
+        has_etag=True,
     ),
     RouteWithBody(
         name="apply_license_update",
@@ -205,7 +210,7 @@ ROUTES: tuple[Route, ...] = (
         request=str,
         responses={200: UpdateResult},
         problems=_INSTALL_ERRORS,
-        parameters=(_VENDOR_PARAMETER, _ACCEPT_PARAMETER),
+        parameters=(_VENDOR_PARAMETER, _ACCEPT_PARAMETER, IF_MATCH),
     ),
     Route(
         name="refresh_license_update",
@@ -233,7 +238,7 @@ ROUTES: tuple[Route, ...] = (
         request=AcceptRequest,
         responses={200: UpdateResult},
         problems=_INSTALL_ERRORS,
-        parameters=(_VENDOR_PARAMETER,),
+        parameters=(_VENDOR_PARAMETER, IF_MATCH),
     ),
     RouteWithBody(
         name="add_code",
@@ -245,6 +250,7 @@ ROUTES: tuple[Route, ...] = (
         request=CodeRequest,
         responses={200: Installed},
         problems=_INSTALL_ERRORS,
+        parameters=(IF_MATCH,),
     ),
 )
 

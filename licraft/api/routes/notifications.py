@@ -17,6 +17,7 @@ ROUTES: tuple[Route, ...] = (
         handler=lambda server, *_: server.admin.notifier.list_notifications(),
         responses={200: NoticeList},
         problems={},
+        has_etag=True,
     ),
     Route(
         name="test_notices",

@@ -3,7 +3,7 @@
 from typing import Any
 
 from licraft.api.access import AccessLevel
-from licraft.api.route_declaration import Route, RouteWithBody
+from licraft.api.route_declaration import IF_MATCH, Route, RouteWithBody
 from licraft.api.routes.common import INDEX, NOT_COMMITTED, wrap_with_log_index_wait
 from licraft.core.command_outcomes import DenialCode
 from licraft.schema.ldap_groups import LdapGroupList, LdapMemberList, LdapSyncRequest
@@ -20,6 +20,7 @@ ROUTES: tuple[Route, ...] = (
         responses={200: PolicyDocument},
         problems={503: (DenialCode.NO_QUORUM,)},
         parameters=(INDEX,),
+        has_etag=True,
     ),
     RouteWithBody(
         name="install_policy",
@@ -31,6 +32,7 @@ ROUTES: tuple[Route, ...] = (
         request=PolicyRequest,
         responses={200: PolicyInstalled},
         problems={409: (DenialCode.INVALID_REQUEST,), **NOT_COMMITTED},
+        parameters=(IF_MATCH,),
     ),
     RouteWithBody(
         name="preview_policy",
@@ -42,6 +44,7 @@ ROUTES: tuple[Route, ...] = (
         request=PolicyRequest,
         responses={200: PolicyPreview},
         problems={409: (DenialCode.INVALID_REQUEST,), 503: (DenialCode.NO_QUORUM,)},
+        has_etag=True,
     ),
     Route(
         name="ldap_groups",

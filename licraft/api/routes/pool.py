@@ -9,7 +9,7 @@ from licraft.alerts.alerts import redact_admin_alerts
 from licraft.alerts.verdict import judge_pool
 from licraft.api.access import AccessLevel
 from licraft.api.roles import CURRENT_CALLER
-from licraft.api.route_declaration import Route, RouteWithBody
+from licraft.api.route_declaration import IF_MATCH, Route, RouteWithBody
 from licraft.api.routes.common import INDEX, NOT_COMMITTED, wrap_with_log_index_wait
 from licraft.core.command_outcomes import DenialCode
 from licraft.schema.administrators import ADMINISTERS, READS, Me
@@ -41,6 +41,7 @@ ROUTES: tuple[Route, ...] = (
         responses={200: PoolView},
         problems={503: (DenialCode.NO_QUORUM,)},
         parameters=(INDEX,),
+        has_etag=True,
     ),
     RouteWithBody(
         name="set_pool",
@@ -56,6 +57,7 @@ ROUTES: tuple[Route, ...] = (
             409: (DenialCode.INVALID_REQUEST,),
             **NOT_COMMITTED,
         },
+        parameters=(IF_MATCH,),
     ),
     Route(
         name="set_clock",

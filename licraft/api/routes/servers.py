@@ -7,7 +7,7 @@ from typing import Annotated, Any
 from msgspec import Meta
 
 from licraft.api.access import AccessLevel
-from licraft.api.route_declaration import Parameter, Route, RouteWithBody
+from licraft.api.route_declaration import IF_MATCH, Parameter, Route, RouteWithBody
 from licraft.api.routes.common import NOT_COMMITTED
 from licraft.core.command_outcomes import DenialCode
 from licraft.schema.config_reload import ReloadReport, failed_steps
@@ -119,6 +119,7 @@ ROUTES: tuple[Route, ...] = (
         request=PriorityRequest,
         responses={200: PriorityAnswer},
         problems=_MEMBERSHIP_ERRORS,
+        parameters=(IF_MATCH,),
     ),
     Route(
         name="drain_server",

@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from licraft.api.access import AccessLevel
-from licraft.api.route_declaration import Parameter, Route, RouteWithBody
+from licraft.api.route_declaration import IF_MATCH, Parameter, Route, RouteWithBody
 from licraft.api.routes.common import (
     INDEX,
     NOT_COMMITTED,
@@ -66,6 +66,7 @@ ROUTES: tuple[Route, ...] = (
         responses={200: SiteList},
         problems=_BEHIND,
         parameters=(INDEX,),
+        has_etag=True,
     ),
     Route(
         name="site",
@@ -77,6 +78,7 @@ ROUTES: tuple[Route, ...] = (
         responses={200: SiteView},
         problems={404: (DenialCode.NOT_FOUND,), **_BEHIND},
         parameters=(SITE, INDEX, _EXCEPTIONS),
+        has_etag=True,
     ),
     Route(
         name="parent",
@@ -106,7 +108,7 @@ ROUTES: tuple[Route, ...] = (
         request=SiteSettings,
         responses={201: SiteFile},
         problems=_REFUSED,
-        parameters=(SITE,),
+        parameters=(SITE, IF_MATCH),
     ),
     RouteWithBody(
         name="set_site_limits",
@@ -120,7 +122,7 @@ ROUTES: tuple[Route, ...] = (
         request=SiteSettings,
         responses={200: SiteChange},
         problems=_UNKNOWN_OR_REFUSED,
-        parameters=(SITE,),
+        parameters=(SITE, IF_MATCH),
     ),
     Route(
         name="revoke_site",
@@ -132,7 +134,7 @@ ROUTES: tuple[Route, ...] = (
         handler=lambda server, _, parameters: server.admin.sites.revoke(parameters["name"]),
         responses={200: SiteChange},
         problems=_UNKNOWN_OR_REFUSED,
-        parameters=(SITE,),
+        parameters=(SITE, IF_MATCH),
     ),
     RouteWithBody(
         name="write_off_site",
@@ -147,7 +149,7 @@ ROUTES: tuple[Route, ...] = (
         request=SiteWriteOff,
         responses={200: SiteChange},
         problems=_UNKNOWN_OR_REFUSED,
-        parameters=(SITE,),
+        parameters=(SITE, IF_MATCH),
     ),
     Route(
         name="remove_site",
@@ -158,7 +160,7 @@ ROUTES: tuple[Route, ...] = (
         handler=lambda server, _, parameters: server.admin.sites.remove(parameters["name"]),
         responses={200: SiteChange},
         problems=_UNKNOWN_OR_REFUSED,
-        parameters=(SITE,),
+        parameters=(SITE, IF_MATCH),
     ),
     RouteWithBody(
         name="join_parent",

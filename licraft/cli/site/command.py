@@ -190,8 +190,12 @@ def revoke(pool_options: PoolOptions, name: str, yes: bool) -> None:
     \b
     licraft site revoke lyon
     """
-    with pool_options.create_client() as client:
-        if not yes and announce_ending(client, site=name, fate=_ENDS_WITH_LEASE):
+    with pool_options.create_client() as client, client.unless_changed():
+        if (
+            not yes
+            and client.site(name)
+            and announce_ending(client, site=name, fate=_ENDS_WITH_LEASE)
+        ):
             require_confirmation(f"the site {name} would get no more seats and no renewals")
         change = client.revoke_site(name)
         with after_change(f"the site {name} is revoked"):
@@ -225,7 +229,7 @@ def write_off(pool_options: PoolOptions, name: str, earlier: bool, yes: bool) ->
     \b
     licraft site write-off lyon
     """
-    with pool_options.create_client() as client:
+    with pool_options.create_client() as client, client.unless_changed():
         found = client.site(name)
         print_message(_describe_risk(found, earlier))
         if not yes:
@@ -289,7 +293,7 @@ def remove(pool_options: PoolOptions, name: str, yes: bool) -> None:
     \b
     licraft site remove lyon
     """
-    with pool_options.create_client() as client:
+    with pool_options.create_client() as client, client.unless_changed():
         # Holders of uncounted features need no leased seats, so they do not prevent the removal.
         if not yes and client.site(name).state == "connected":
             announce_ending(client, site=name, fate=_ENDS_WITH_LEASE)

@@ -6,6 +6,7 @@ function, and `make_blocking` derives the synchronous version for `Client`.
 
 from licraft.client.admin.access_methods import AccessMethods, AsyncAccessMethods
 from licraft.client.admin.booking_methods import AsyncBookingMethods, BookingMethods
+from licraft.client.admin.conditional import ConditionalChanges
 from licraft.client.admin.license_methods import AsyncLicenseMethods, LicenseMethods
 from licraft.client.admin.monitoring_methods import AsyncMonitoringMethods, MonitoringMethods
 from licraft.client.admin.pool_methods import AsyncPoolMethods, PoolMethods
@@ -21,6 +22,7 @@ class AsyncAdminMethods(
     AsyncPoolMethods,
     AsyncSiteMethods,
     AsyncBookingMethods,
+    ConditionalChanges,
 ):
     """The methods of `AsyncClient` that inspect and administer the pool.
 
@@ -40,6 +42,7 @@ class AdminMethods(
     PoolMethods,
     SiteMethods,
     BookingMethods,
+    ConditionalChanges,
 ):
     """The methods of `Client` that inspect and administer the pool.
 

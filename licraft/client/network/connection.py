@@ -45,6 +45,8 @@ class Connection:
         self._writer = writer
         self._http = h11.Connection(h11.CLIENT)
         self._timed_out = False
+        self.etag = ""
+        """The `ETag` header of the latest response."""
 
     async def send_request(
         self, request: h11.Request, content: bytes, timeout_s: float, on_chunk: Take | None = None
@@ -78,6 +80,7 @@ class Connection:
                 elif isinstance(event, h11.Response):
                     status = event.status_code
                     _check_content_encoding(event.headers)
+                    self.etag = _find_etag(event.headers)
                 elif isinstance(event, h11.Data):
                     if on_chunk is not None and status == 200:
                         await on_chunk(bytes(event.data))
@@ -141,6 +144,10 @@ class Connection:
 def _check_content_encoding(headers: Sequence[tuple[bytes, bytes]]) -> None:
     if any(name == b"content-encoding" and value != b"identity" for name, value in headers):
         raise UnusableResponseError("responded with a content encoding that was not requested")
+
+
+def _find_etag(headers: Sequence[tuple[bytes, bytes]]) -> str:
+    return next((value.decode("ascii", "ignore") for name, value in headers if name == b"etag"), "")
 
 
 def _is_readable(sock: socket.socket) -> bool:

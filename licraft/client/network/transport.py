@@ -67,6 +67,7 @@ class ReceivedResponse(Struct, frozen=True):
     body: bytes
     token_source: str = ""
     """For status 401, the connection file that has the rejected token."""
+    etag: str = ""
 
 
 class NoResponse(Struct, frozen=True):
@@ -190,6 +191,7 @@ class Transport:
         user: str = "",
         gate: SingleServerLatch | None = None,
         prefer: str = "",
+        if_match: str = "",
     ) -> ReceivedResponse | NoResponse:
         """Send one request and read the whole response, within the connect and read timeouts.
 
@@ -203,6 +205,8 @@ class Transport:
         headers = {"content-type": content_type} if content is not None else {}
         if prefer:
             headers["prefer"] = prefer
+        if if_match:
+            headers["if-match"] = if_match
         if user:  # recorded in the audit log
             headers["licraft-user"] = quote(user, safe="@ ")
         request = self._build_request(method, url, path, headers, content)
@@ -353,7 +357,7 @@ class Transport:
             self._sessions.save(url, session)
         if status == 401 and self._token_source:
             return ReceivedResponse(url, sent_at, status, body, str(self._token_source))
-        return ReceivedResponse(url, sent_at, status, body)
+        return ReceivedResponse(url, sent_at, status, body, etag=connection.etag)
 
     def _describe_connect_failure(self, url: str, error: Exception) -> str:
         step = (

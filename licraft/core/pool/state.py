@@ -20,6 +20,7 @@ from licraft.core.pool.audit import AuditTail
 from licraft.core.pool.flap_damping import is_flapping
 from licraft.core.pool.ldap_groups import LdapLogin, LdapState
 from licraft.core.pool.policy import NO_POLICY, PolicyFile
+from licraft.core.pool.revisions import Revisions
 from licraft.core.prices import ProductUse
 from licraft.core.seats.allocation_table import AllocationTable
 from licraft.core.seats.pool_held_seats import (
@@ -343,6 +344,7 @@ class PoolState:
     """How often a backup is expected. It is 0 if that was turned off, and None if never set."""
     backups_expected_since_s: int = field(default=0, metadata=added_in_version(6))
     """When the current interval began: at the last backup, or when backups were scheduled."""
+    revisions: Revisions = field(default_factory=Revisions, metadata=added_in_version(9))
 
     @property
     def instances(self) -> tuple[PoolInstance, ...]:

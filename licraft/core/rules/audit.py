@@ -12,7 +12,7 @@ from datetime import datetime, timedelta
 from enum import StrEnum
 from typing import Any
 
-from licraft.core.command_outcomes import DONE, CommandOutcome
+from licraft.core.command_outcomes import DONE, CommandOutcome, DenialCode, refused_outcome
 from licraft.core.counting.price_schedules import current_prices
 from licraft.core.licenses.license import LicenseFile
 from licraft.core.log.commands import (
@@ -33,10 +33,13 @@ from licraft.core.log.commands import (
     SyncLdapGroups,
 )
 from licraft.core.log.events import Event
+from licraft.core.pool import revisions
 from licraft.core.pool.audit import MAX_RECENT_RECORDS, AuditRecord, AuditTail
 from licraft.core.pool.policy import PolicyFile
+from licraft.core.pool.revisions import Revision, Revisions
 from licraft.core.pool.state import PoolState
 from licraft.core.rules.pool_clock import MAX_TIMESTAMP_S
+from licraft.core.rules.preconditions import find_conflict, read_subjects
 from licraft.core.rules.registry import RULES, rule_for
 
 MAX_TEXT = 400
@@ -52,9 +55,13 @@ _UNCOUNTED_SINCE = 4
 
 @rule_for(Audited)
 def apply_and_audit(state: PoolState, command: Audited, events: list[Event]) -> CommandOutcome:
-    """Apply an administrator's command, and append an audit record of its effect."""
+    """Apply an administrator's command if its precondition holds, and record its effect."""
+    subjects = read_subjects(state, command.command)
     before = _describe_affected_state(state, command.command)
-    outcome = RULES[type(command.command)](state, command.command, events)
+    if command.seen is not None and find_conflict(state, command.command, command.seen):
+        outcome = refused_outcome(DenialCode.PRECONDITION_FAILED)
+    else:
+        outcome = RULES[type(command.command)](state, command.command, events)
     after = _describe_affected_state(state, command.command)
     changed = [name for name in before | after if before.get(name) != after.get(name)]
     record = AuditRecord(
@@ -71,7 +78,22 @@ def apply_and_audit(state: PoolState, command: Audited, events: list[Event]) -> 
     )
     recent = (*state.audit.recent, record)[-MAX_RECENT_RECORDS:]
     state.audit = AuditTail(record.number, record.sha256, recent)
+    if state.version >= revisions.SINCE:
+        _record_revision(state, command.command, subjects, record)
     return outcome
+
+
+def _record_revision(
+    state: PoolState, command: Command, before: dict[str, str], record: AuditRecord
+) -> None:
+    if isinstance(command, RestorePool) and record.outcome == "done":
+        state.revisions = Revisions(record.number)  # Any subject may have changed.
+        return
+    after = read_subjects(state, command)
+    changed = (name for name, value in after.items() if value != before.get(name))
+    state.revisions = state.revisions.record(
+        changed, Revision(record.number, record.time, record.who)
+    )
 
 
 @rule_for(RecordRevocation)
@@ -103,9 +125,7 @@ def _describe_command(command: Command) -> str:
         return f"{text} replaces=True" if command.replaces else text
     if isinstance(command, InstallPolicy):
         command = replace(command, ldap=None)
-    name = command.stored_name()
-    words = "".join(f" {c.lower()}" if c.isupper() else c for c in name).strip()
-    return " ".join([words, *_format_fields(command)])
+    return " ".join([command.audited_name(), *_format_fields(command)])
 
 
 def _describe_affected_state(state: PoolState, command: Command) -> dict[str, str]:

@@ -11,6 +11,18 @@ from dataclasses import dataclass
 from licraft.core.log.commands import Audited, Command
 
 
+@dataclass(slots=True)
+class Precondition:
+    """The state on which a request is based (see `preconditions`), and how far it has got."""
+
+    seen: int | None = None
+    """The last audit record that the administrator could have seen, if the request names one."""
+    is_foreign: bool = False
+    """Whether the request has an entity tag that this pool has not issued."""
+    committed: int | None = None
+    """The audit record of the latest command that the request has committed."""
+
+
 @dataclass(frozen=True, slots=True)
 class AdminRequester:
     """The administrator behind a request, for the audit log.
@@ -20,6 +32,7 @@ class AdminRequester:
 
     who: str
     where: str
+    precondition: Precondition | None = None
 
 
 REQUESTER: ContextVar[AdminRequester | None] = ContextVar("licraft_requester", default=None)
@@ -31,4 +44,7 @@ def wrap_with_requester(command: Command) -> Command:
     If no administrator's request is being handled, return the command unchanged.
     """
     requester = REQUESTER.get()
-    return command if requester is None else Audited(requester.who, requester.where, command)
+    if requester is None:
+        return command
+    seen = requester.precondition.seen if requester.precondition else None
+    return Audited(requester.who, requester.where, command, seen)

@@ -42,6 +42,7 @@ from licraft.replication.engine import MAX_COMMAND_BYTES
 from licraft.schema.licenses import LicensePreview
 from licraft.schema.pool import Concern
 from licraft.server.consensus.admin_identity import REQUESTER, AdminRequester, wrap_with_requester
+from licraft.server.consensus.preconditions import check_outcome, check_precondition
 from licraft.server.context import ServerContext
 from licraft.server.license.expiry import ExpiryMonitor, format_truncated_list
 from licraft.server.license.merge import (
@@ -434,8 +435,13 @@ class LicenseManager:
             self._last_proposal is not None
         ):  # An installation that timed out may still be committed.
             await asyncio.wait([self._last_proposal])
-        self._last_proposal = self._proposer.submit(proposed)
-        return await asyncio.shield(self._last_proposal)
+        if not (conflict := check_precondition(self.state, command)):
+            earlier_records = self.state.audit.count
+            self._last_proposal = self._proposer.submit(proposed)
+            outcome = await asyncio.shield(self._last_proposal)
+            if not (conflict := check_outcome(self.state, command, outcome, earlier_records)):
+                return outcome
+        raise LicenseError(conflict.detail, conflict.code)
 
     # -- reconciling local files with the pool ------------------------------------------------
 

@@ -74,9 +74,7 @@ async def test_only_a_greater_number_replaces_a_policy(pool):
         assert (await install(pool, 2)).number == 2  # The same again changes nothing.
         older = await install(pool, 2, say="say: ask Ann")
         assert isinstance(older, Problem)
-        assert (
-            "policy 2 is already installed: give the new policy a higher `number`" in older.detail
-        )
+        assert "policy 2 is already installed: compare it with the new policy" in older.detail
         assert (await install(pool, 3, say="say: ask Ann")).number == 3
         assert (await request_seat(pool, pool.leader, "bob"))[1].detail.endswith(": ask Ann")
 

@@ -113,6 +113,7 @@ class SimulatedTransport:
         user: str = "",
         gate: SingleServerLatch | None = None,
         prefer: str = "",
+        if_match: str = "",
     ) -> ReceivedResponse | Nothing:
         """Send one request, and once more with `repeat` if its connection broke."""
         await self.awake.wait()

@@ -1,7 +1,9 @@
 """The base classes of all commands, and the log entry that carries them."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import ClassVar
+
+from licraft.core.state_version import added_in_version
 
 
 class Command:
@@ -24,6 +26,11 @@ class Command:
         """Return the command's name in the Raft log and in the audit log."""
         return cls.STORED_AS or cls.__name__
 
+    @classmethod
+    def audited_name(cls) -> str:
+        """Return the words with which the command's audit records begin, such as `set pool`."""
+        return "".join(f" {c.lower()}" if c.isupper() else c for c in cls.stored_name()).strip()
+
 
 class MembershipCommand(Command):
     """Base class of the commands that change which servers belong to the pool.
@@ -41,6 +48,8 @@ class Audited(Command):
     who: str
     where: str
     command: Command
+    seen: int | None = field(default=None, metadata=added_in_version(9))
+    """If set, `command` is refused if one of its subjects has changed after this audit record."""
 
 
 def unwrap_audited(command: Command) -> Command:

@@ -15,12 +15,14 @@ from msgspec import UNSET, UnsetType
 from licraft.core.command_outcomes import CommandEffect, CommandOutcome, DenialCode
 from licraft.core.counting.price_schedules import add_product_seats, current_prices
 from licraft.core.leases import LEASES_PER_TTL
+from licraft.core.licenses.license import NO_LICENSE
 from licraft.core.log.commands import (
     AddAllocations,
     AddServer,
     Command,
     Drain,
     EndOfflineCheckout,
+    InstallLicense,
     InstallPolicy,
     Member,
     MembershipCommand,
@@ -84,6 +86,7 @@ from licraft.server.checkout.eligibility.policy_evaluator import POLICY_RPC, Pol
 from licraft.server.checkout.model.responses import ResponseBuilder
 from licraft.server.consensus.admin_identity import wrap_with_requester
 from licraft.server.consensus.pool_time import PoolTimeEstimator
+from licraft.server.consensus.preconditions import check_outcome, check_precondition
 from licraft.server.context import ServerContext
 from licraft.server.license.ending_checkouts import HolderLister, describe_ending_checkouts
 from licraft.server.license.expiry import format_truncated_list
@@ -106,6 +109,10 @@ _LEAD_S = 5.0
 _ATTEMPT_S = 1.0
 _PAUSE_S = 0.1
 _MOVE_S = 1.0
+_LICENSE_ERROR_STATUSES: dict[str, int] = {
+    DenialCode.STALE_SEQUENCE: 409,
+    DenialCode.PRECONDITION_FAILED: 412,
+}
 _DRY_RUN_COMMANDS = (InstallPolicy, RestorePool, SetClock)
 """Commands that change all features at once, and so are tested first with
 `ReplicatedState.dry_run`.
@@ -240,8 +247,8 @@ class AdminChangeHandlers:
             return Problem(409, DenialCode.INVALID_REQUEST, detail)
         if outcome.effect is CommandEffect.REFUSED:
             detail = (
-                f"policy {outcome.count} is already installed: give the new policy a higher "
-                "`number`"
+                f"policy {outcome.count} is already installed: compare it with the new policy "
+                "(`licraft policy diff`), keep what is still needed, and raise the `number`"
             )
             return Problem(409, DenialCode.INVALID_REQUEST, detail, field="text")
         return PolicyInstalled(policy.number, self._context.state.index)
@@ -294,8 +301,7 @@ class AdminChangeHandlers:
         self, install: Callable[[], Awaitable[int]]
     ) -> Installed | Problem:
         """Run a change of the license, and turn its result or its failure into a response."""
-        refusal = await self._check_can_commit()
-        if refusal is not None:
+        if refusal := await self._check_can_change(InstallLicense(NO_LICENSE)):
             return refusal
         try:
             # Verifying thousands of codes can outlast the request, so the installation is shielded.
@@ -309,7 +315,7 @@ class AdminChangeHandlers:
         return Installed(sequence, self._context.state.index)
 
     def _license_error_response(self, error: LicenseError) -> Problem:
-        status = 409 if error.code == DenialCode.STALE_SEQUENCE else 422
+        status = _LICENSE_ERROR_STATUSES.get(error.code, 422)
         sequence = self._context.state.license.sequence
         return Problem(status, error.code, str(error), sequence=sequence, cause=error.cause or None)
 
@@ -719,8 +725,7 @@ class AdminChangeHandlers:
 
         Return an error response if the command was not, or may not have been, committed.
         """
-        refusal = await self._check_can_commit()
-        if refusal is not None:
+        if refusal := await self._check_can_change(command):
             return refusal
         if isinstance(command, MembershipCommand):
             return await self._await_change(self._commit_membership_change(command), 2 * _COMMIT_S)
@@ -733,11 +738,17 @@ class AdminChangeHandlers:
         """Return the error for a request whose earlier steps, listed in `done`, took effect."""
         if not done:
             return error
+        if error.code == DenialCode.PRECONDITION_FAILED:
+            detail = f"after {format_truncated_list(list(done))}, the rest of {error.detail}"
+            return Problem(error.status, error.code, detail)
         detail = (
             f"the request was carried out in part ({format_truncated_list(list(done))}), so repeat "
             f"it. Its next step failed: {error.detail}"
         )
         return self._responses.failover_error(DenialCode.OUTCOME_UNKNOWN, detail)
+
+    async def _check_can_change(self, command: Command) -> Problem | None:
+        return await self._check_can_commit() or check_precondition(self._context.state, command)
 
     async def _check_can_commit(self) -> Problem | None:
         """Return an error response if this server cannot accept changes now, otherwise None.
@@ -754,13 +765,14 @@ class AdminChangeHandlers:
         await self._context.wait_until(may_be_over, _ELECTION_S)
         return self._responses.check_can_serve()
 
-    async def _submit_audited_command(self, command: Command) -> CommandOutcome:
+    async def _submit_audited_command(self, command: Command) -> CommandOutcome | Problem:
         if isinstance(command, _DRY_RUN_COMMANDS):
             await self._context.replicated.dry_run(command)
+        earlier_records = self._context.state.audit.count
         outcome = await self._context.proposer.submit(wrap_with_requester(command))
         if outcome.effect is CommandEffect.STALE:
             raise NotExecuted("this server was marked as down before the change was committed")
-        return outcome
+        return check_outcome(self._context.state, command, outcome, earlier_records) or outcome
 
     async def _commit_membership_change(self, command: MembershipCommand) -> CommandOutcome:
         """Commit a membership change, with retries. Membership changes are idempotent.

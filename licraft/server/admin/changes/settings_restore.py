@@ -32,6 +32,7 @@ from licraft.core.site_records.sites import SiteLimits
 from licraft.schema.pool import PoolSettings, SavedPool, SettingChanges
 from licraft.schema.problems import Problem
 from licraft.server.admin.changes.change_handlers import AdminChangeHandlers
+from licraft.server.consensus.preconditions import check_precondition
 from licraft.server.context import ServerContext
 from licraft.util.text_input import to_safe_line
 from licraft.util.value_parsing import format_duration
@@ -69,6 +70,9 @@ class SettingsRestorer:
         steps = await self._diff_backup(request)
         if isinstance(steps, Problem):
             return steps
+        commands = (step.command for step in steps if step.command)
+        if conflict := check_precondition(self._context.state, *commands):
+            return conflict
         done = SettingChanges([], [])
         for text, command in steps:
             outcome = await self._change_handlers.commit(command) if command else None

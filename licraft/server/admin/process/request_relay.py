@@ -42,6 +42,7 @@ class RelayedRequest(msgspec.Struct, array_like=True):
     user: bytes
     address: str
     body: bytes
+    if_match: str | None = None
 
 
 class RelayedResponse(msgspec.Struct, array_like=True):

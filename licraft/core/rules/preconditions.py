@@ -1,0 +1,145 @@
+"""The subjects of administrators' commands, and the rule that detects a conflicting change.
+
+To make another command conditional, give it a subject in `read_subjects`. The subjects' names are
+replicated state, so they must never change. Their values are only compared and shown.
+"""
+
+from collections.abc import Mapping
+from dataclasses import asdict, dataclass
+
+from licraft.core.log.commands import (
+    AddAdministrator,
+    AddAllocations,
+    AddSite,
+    Command,
+    InstallLicense,
+    InstallPolicy,
+    RemoveAdministrator,
+    RemoveSite,
+    RestorePool,
+    RevokeSite,
+    SetBorrowing,
+    SetDistribution,
+    SetLeaderPriority,
+    SetPool,
+    SetSiteLimits,
+    WriteOffSite,
+)
+from licraft.core.pool.revisions import Revision
+from licraft.core.pool.state import PoolState
+
+
+@dataclass(frozen=True, slots=True)
+class Conflict:
+    """A change that the author of a command has not seen."""
+
+    subject: str
+    """Empty if it is only known that the change may have affected one of the command's subjects."""
+    revision: Revision | None
+    """None if the change is no longer on record."""
+
+
+def find_conflict(state: PoolState, command: Command, seen: int) -> Conflict | None:
+    """Return the change to a subject of `command` that came after audit record `seen`, if any."""
+    subjects = read_subjects(state, command)
+    revisions = state.revisions
+    for name in subjects:
+        if (revision := revisions.latest.get(name)) and revision.number > seen:
+            return Conflict(name, revision)
+    until = state.audit.count if revisions.since is None else revisions.since
+    if not subjects or seen >= until:
+        return None
+    # The revisions do not reach back that far, so any command of the same kind is a conflict.
+    records = state.audit.records_after(seen)
+    for record in reversed(records):
+        is_similar = record.what.startswith((command.audited_name(), RestorePool.audited_name()))
+        if record.number <= until and is_similar and record.outcome == "done":
+            name = (
+                next(iter(subjects)) if isinstance(command, InstallLicense | InstallPolicy) else ""
+            )
+            return Conflict(name, Revision(record.number, record.time, record.who))
+    return None if len(records) == state.audit.count - seen else Conflict("", None)
+
+
+def read_subjects(state: PoolState, command: Command) -> dict[str, str]:
+    """Return the current value of each subject that `command` changes or relies on, by name."""
+    match command:
+        case InstallLicense():
+            return {"the license": f"file {state.license.sequence}"}
+        case InstallPolicy():
+            return {"the policy": f"policy {state.policy.number}"}
+        case SetPool():
+            return _read_settings(state, command)
+        case SetLeaderPriority():
+            return {"the leader priority": ", ".join(state.configured_priority)}
+        case SetDistribution() | SetBorrowing() | AddAllocations():
+            return _read_feature(state, command)
+        case AddAdministrator(name=name) | RemoveAdministrator(name=name):
+            known = state.administrators.get(name)
+            return {
+                f"the administrator {name}": f"token {known.sha256[:8]}" if known else "removed"
+            }
+        case AddSite() | SetSiteLimits() | RevokeSite() | WriteOffSite() | RemoveSite():
+            return _read_site(state, command)
+    return {}
+
+
+def _read_settings(state: PoolState, command: SetPool) -> dict[str, str]:
+    guests = (
+        "closed" if not state.public else f"open with{'' if state.public_names else 'out'} names"
+    )
+    settings = (
+        ("the ttl", command.ttl_s, f"{state.ttl_s:.10g} s"),
+        ("the grace", command.grace_s, f"{state.grace_s:.10g} s"),
+        ("the pool's display name", command.shown_as, state.shown_as),
+        ("guest access", command.public, guests),
+        ("guest access", command.public_names, guests),
+        ("the muted topics", command.muted, ", ".join(sorted(state.muted))),
+        ("the email recipients", command.mail_to, ", ".join(sorted(state.mail_to))),
+        (
+            "the backup interval",
+            command.backup_interval_s,
+            f"{state.backup_interval_s or 0:.10g} s",
+        ),
+    )
+    return {name: value for name, given, value in settings if given is not None} | {
+        f"the contact for {feature or 'the pool'}": state.contacts.get(feature, "")
+        for feature, _ in command.contacts
+    }
+
+
+def _read_feature(
+    state: PoolState, command: SetDistribution | SetBorrowing | AddAllocations
+) -> dict[str, str]:
+    name = command.feature
+    seats = state.table.features.get(name)
+    if seats is None:
+        return {}
+    if isinstance(command, SetDistribution):
+        return {f"the distribution of {name}": _format_pairs(seats.target or {})}
+    if isinstance(command, AddAllocations):
+        return {f"the retired seats of {name}": str(seats.retired + sum(seats.retiring.values()))}
+    limits = seats.limits.get(command.server)
+    subject = f"the borrowing limits of {name} at {command.server or 'all servers'}"
+    return {subject: _format_pairs(asdict(limits) if limits else {})}
+
+
+def _read_site(
+    state: PoolState, command: AddSite | SetSiteLimits | RevokeSite | WriteOffSite | RemoveSite
+) -> dict[str, str]:
+    name = command.site
+    site = state.sites.get(name)
+    credential = site and (f"credential {site.credential[:8]}" if site.credential else "revoked")
+    found = {f"the site {name}": credential or "removed"}
+    for feature in command.limits if isinstance(command, AddSite | SetSiteLimits) else ():
+        limits = site and site.limits.get(feature)
+        found[f"the limits of the site {name} for {feature or 'all features'}"] = _format_pairs(
+            {"floor": limits.floor, "cap": limits.cap, "lease seconds": limits.lease_s}
+            if limits
+            else {}
+        )
+    return found
+
+
+def _format_pairs(values: Mapping[str, object]) -> str:
+    return ", ".join(f"{name} {value}" for name, value in values.items() if value is not None)

@@ -1,0 +1,97 @@
+"""Entity tags, and the `If-Match` precondition of an administrator's request.
+
+A tag names the pool's instance and its latest audit record, so it is valid on every server. It
+matches for as long as the subjects of the requested change have not changed since that record.
+
+The committed command has the final say (`core.rules.audit`). The check before the commit gives the
+same answer sooner. It is the only check in a pool whose state version has no conditional commands.
+"""
+
+import re
+
+from licraft.core.command_outcomes import CommandEffect, CommandOutcome, DenialCode
+from licraft.core.log.commands import Command
+from licraft.core.pool.state import PoolState
+from licraft.core.rules.preconditions import Conflict, find_conflict, read_subjects
+from licraft.schema.audit import describe_actor
+from licraft.schema.problems import Problem
+from licraft.server.consensus.admin_identity import REQUESTER, Precondition
+
+
+def format_etag(state: PoolState, number: int) -> str:
+    """Return the entity tag of the pool's state as of the audit record `number`."""
+    return f'"{_instance_id(state)}-{number}"'
+
+
+def parse_if_match(state: PoolState, header: str) -> Precondition:
+    """Parse an `If-Match` header. Proxies that compress responses add `W/` or a suffix to tags."""
+    numbers = re.findall(rf"{_instance_id(state)}-([0-9]{{1,15}})", header)
+    is_foreign = not numbers and header.strip() != "*"
+    return Precondition(max(map(int, numbers), default=None), is_foreign)
+
+
+def check_precondition(state: PoolState, *commands: Command) -> Problem | None:
+    """Return the 412 response if the current request has a precondition that `commands` fail."""
+    precondition = _get_precondition()
+    if precondition.committed is not None:
+        return None  # Without revisions, a request would conflict with its own earlier commands.
+    return _explain_conflict(state, precondition, commands)
+
+
+def check_outcome(
+    state: PoolState, command: Command, outcome: CommandOutcome, earlier_records: int
+) -> Problem | None:
+    """Return the 412 response if a committed command failed its precondition, or note its record.
+
+    `earlier_records` is the length of the audit log before the command was proposed.
+    """
+    precondition = _get_precondition()
+    if outcome.code == DenialCode.PRECONDITION_FAILED:
+        return _explain_conflict(state, precondition, (command,)) or _refuse("the pool has changed")
+    if outcome.effect is not CommandEffect.DONE:
+        return None
+    # The last record may be a colleague's, which this request's Undo must not overwrite.
+    who = requester.who if (requester := REQUESTER.get()) else ""
+    records = state.audit.records_after(earlier_records)
+    precondition.committed = next(
+        (r.number for r in records if r.who == who and r.what.startswith(command.audited_name())),
+        earlier_records,
+    )
+    return None
+
+
+def _get_precondition() -> Precondition:
+    requester = REQUESTER.get()
+    return (requester and requester.precondition) or Precondition()
+
+
+def _instance_id(state: PoolState) -> str:
+    return state.instances[-1].id if state.secret else "unformed"
+
+
+def _explain_conflict(
+    state: PoolState, precondition: Precondition, commands: tuple[Command, ...]
+) -> Problem | None:
+    for command in commands:
+        if precondition.is_foreign and read_subjects(state, command):
+            return _refuse("it was prepared for another pool, or before this one was restored")
+        if precondition.seen is not None and (
+            conflict := find_conflict(state, command, precondition.seen)
+        ):
+            return _refuse(_describe_conflict(conflict, read_subjects(state, command)))
+    return None
+
+
+def _describe_conflict(conflict: Conflict, values: dict[str, str]) -> str:
+    if (revision := conflict.revision) is None:
+        return "the pool has had too many changes since to rule out a conflict"
+    who = describe_actor(revision.who)
+    when = f"{revision.time[:16].replace('T', ' at ')} UTC"
+    if not conflict.subject:
+        return f"{who} made a similar change on {when}"
+    return f"{who} changed {conflict.subject} on {when} (now: {values[conflict.subject] or 'none'})"
+
+
+def _refuse(reason: str) -> Problem:
+    detail = f"your change was not made, because {reason}. Review it, and try again"
+    return Problem(412, DenialCode.PRECONDITION_FAILED, detail)
