@@ -1,8 +1,8 @@
 // The download of the connection file, and where to put it on a desktop.
 
-import { ApiError, apiRequest, canChange } from "./api.js";
+import { apiRequest, canChange, describeError } from "./api.js";
 import { downloadFile } from "./download.js";
-import { html, useState } from "./library.js";
+import { html } from "./library.js";
 import { pool } from "./state.js";
 import { showToast } from "./toast.js";
 
@@ -16,17 +16,8 @@ const LOOPBACK = /^https?:\/\/(localhost|127\.[\d.]+|\[::1\])(:|\/|$)/;
 
 /** A button that runs `download`, which returns the argument for `showToast`. */
 export function DownloadButton({ download, main, children }) {
-  const [error, setError] = useState("");
-  const onClick = async ({ currentTarget }) => {
-    setError("");
-    try {
-      showToast(await download(), currentTarget);
-    } catch (problem) {
-      setError(problem instanceof ApiError ? problem.message : "The server did not respond. Try again.");
-    }
-  };
-  return html`<p><button class=${main ? "main" : ""} onClick=${onClick}>${children}</button></p>
-    ${error && html`<p class="bad" role="alert">${error}</p>`}`;
+  const onClick = () => download().then(showToast, (error) => showToast({ message: describeError(error), bad: true }));
+  return html`<p><button class=${main ? "main" : ""} onClick=${onClick}>${children}</button></p>`;
 }
 
 async function downloadConnectionFile() {

@@ -1,6 +1,6 @@
 // A hook that polls an API resource for as long as a component displays it.
 
-import { ApiError, apiRequest, baseUrl, role } from "./api.js";
+import { apiRequest, baseUrl, describeError, role } from "./api.js";
 import { now } from "./clock.js";
 import { formatTime } from "./format.js";
 import { html, useEffect, useRef, useState } from "./library.js";
@@ -64,7 +64,7 @@ export function useResource(path, isRelevant, { debounce = false, intervalMs = P
         update = { result, at: now(), error: "" };
         tookMs = performance.now() - begun;
       } catch (error) {
-        update = { error: error instanceof ApiError ? error.message : "no response" };
+        update = { error: describeError(error, "no response") };
       }
       busy = false;
       if (stopped) return;

@@ -31,6 +31,23 @@ def pool(tmp_path_factory):
         pool.close()
 
 
+def test_cancel_stops_the_users_that_have_not_been_added(open_ui, pool):
+    held = []
+
+    def hold(route):
+        held.append(route) if route.request.method == "POST" else route.continue_()
+
+    page = open_ui("#/feature/cad", before=lambda page: page.route("**/cad/named-users", hold))
+    click_buttons(page, "Add a named user of cad")
+    page.get_by_label("User name").fill(f"{ODD_NAME}\ncy")
+    with page.expect_request(lambda sent: sent.method == "POST" and sent.url.endswith("-users")):
+        page.get_by_role("dialog").get_by_role("button", name="Add").click()
+    click_buttons(page, "Cancel")
+    held.pop().continue_()
+    expect(page.locator(".done")).to_contain_text("first 1 of 2 users. The rest was canceled.")
+    assert (held, len(pool.get("alpha", "/v1/features/cad/named-users")["users"])) == ([], 1)
+
+
 @pytest.mark.browser_errors("403 POST /v1/features/cad/named-users")
 def test_an_administrator_adds_and_removes_users(open_ui):
     page = open_ui("#/feature/cad")

@@ -103,6 +103,8 @@ def test_the_parent_adds_a_site_limits_it_and_manages_its_holders(open_ui, pool,
     dialog.get_by_label("Feature").select_option("cad")
     expect(dialog.get_by_label("Lease time")).to_have_value("")
     dialog.get_by_label("Cap").fill("2")
+    dialog.get_by_label("Feature").select_option("")
+    expect(dialog.get_by_label("Lease time")).to_have_value("36")
     dialog.get_by_role("button", name="Save").click()
     expect(dialog).to_have_count(0)
     (cad,) = pool.get("alpha", "/v1/sites/oslo")["features"]
