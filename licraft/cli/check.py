@@ -61,6 +61,11 @@ def check(pool_options: PoolOptions, again: bool, seen: Path | None) -> int:
     */5 * * * *  licraft check
     licraft check --all
     """
+    if seen and not _may_hold_state(seen):
+        raise CommandError(
+            f"{seen} is not a state file of this command, and would be overwritten: give --seen "
+            "another file, or delete this one"
+        )
     found, view = _collect_alerts(pool_options)
     path = seen or _default_state_file(pool_options)
     reported = {alert_identity_key(alert): alert for alert in _load_reported_alerts(path)}
@@ -179,6 +184,18 @@ def _fetch_pool_view(pool_options: PoolOptions) -> PoolView | LicraftError:
 def _default_state_file(pool_options: PoolOptions) -> Path:
     name = sha256(" ".join(sorted(pool_options.urls)).encode()).hexdigest()[:16]
     return Path(offline_directory()).parent / "checked" / f"{name}.json"
+
+
+def _may_hold_state(path: Path) -> bool:
+    """Return whether nothing but reported alerts would be lost by replacing `path`."""
+    if not path.exists():
+        return True
+    with suppress(OSError, ValueError, msgspec.MsgspecError):
+        if path.is_file():  # Not a device, such as /dev/null.
+            # Release 0.3 saved only the texts.
+            msgspec.json.decode(path.read_bytes().strip() or b"[]", type=list[Concern | str])
+            return True
+    return False
 
 
 def _load_reported_alerts(path: Path) -> list[Concern]:

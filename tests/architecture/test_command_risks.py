@@ -92,7 +92,12 @@ RISKS = {
     "booking list": [READS],
     "booking make": [Safe("takes seats")],
     "booking slurm-job": [Safe("books and frees the seats of the calling job")],
-    "check": [Safe("rewrites its own state file")],
+    "check": [
+        Protects(
+            "a file that is not its own state file",
+            f"{SAFEGUARDS}check_overwrites_only_its_own_state_file",
+        )
+    ],
     "checkout": [Safe("takes seats")],
     "connect": [Safe("replaces the same pool's connection file")],
     "demo": [Safe("creates or restarts a demo pool on loopback")],

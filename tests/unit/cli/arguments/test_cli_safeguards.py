@@ -12,6 +12,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
+from licraft.alerts.alerts import make_alert
 from licraft.cli.main import cli
 from licraft.errors import SettingsError
 
@@ -74,3 +75,24 @@ def test_server_certificate_overwrites_another_cas_files_only_with_yes(tmp_path)
     assert (pool / "alpha-https.crt").read_bytes() == bought
     assert CliRunner().invoke(cli, [*issue, "--yes"]).exit_code == 0
     assert (pool / "alpha-https.crt").read_bytes() != bought
+
+
+def test_check_overwrites_only_its_own_state_file(tmp_path, monkeypatch):
+    alert = make_alert("pool_unreachable", "no server responds")
+    monkeypatch.setattr("licraft.cli.check._collect_alerts", lambda _: ([alert], None))
+    seen = tmp_path / "seen"
+
+    def check():
+        return CliRunner().invoke(cli, ["check", "--seen", str(seen)], standalone_mode=False)
+
+    for content in (b"pool: acme\n", b'[{"id": "order-1"}]', b'["\xff"]'):
+        seen.write_bytes(content)
+        assert "is not a state file" in str(check().exception)
+        assert seen.read_bytes() == content
+    seen.unlink()
+    os.mkfifo(seen)
+    assert "is not a state file" in str(check().exception)
+    assert seen.is_fifo()
+    seen.unlink()
+    seen.touch()  # As mktemp leaves it.
+    assert [check().stdout for _ in range(2)] == ["! no server responds\n", ""]
