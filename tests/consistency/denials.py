@@ -44,7 +44,7 @@ def check_quota_use(state, request, detail):
 
 def read_why(client, check, units):
     """Return the figures in a dry run, and in what `licraft why` prints for it."""
-    connection = Connection(check=lambda *_: check, queue=lambda _, sites: QueueList([], 0, {}, []))
+    connection = Connection(check=lambda *_: check, queue=lambda *_, **__: QueueList([], 0, {}, []))
     text = connection.run(
         why,
         feature=check.feature,

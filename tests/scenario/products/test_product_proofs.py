@@ -239,7 +239,10 @@ async def test_an_offline_seat_is_not_extended_at_its_old_price(pool, is_vendors
 
 
 class Application:
-    """Checks `sim` out and renews it with the verifier of the Python client."""
+    """Checks `sim` out and renews it with the verifier of the Python client.
+
+    That refuses the formats 1 and 2, which do not sign the license code.
+    """
 
     def __init__(self, pool, version=4):
         self.pool, self.version = pool, version
@@ -255,7 +258,7 @@ class Application:
     async def start(self, user="ann", **more):
         self.request = make_request(user, nonce=self.make_nonce(), **more)
         _, self.seat = await self.pool.checkout("beta", self.request)
-        assert self.find_fault(replace(self.seat)) is None
+        assert (self.find_fault(replace(self.seat)) is None) == (self.version >= 3)
         return self
 
     async def renew(self, at="beta"):
@@ -263,8 +266,12 @@ class Application:
         nonce, seat = self.make_nonce(), self.seat
         answer = self.pool.server(at).heartbeat(HeartbeatRequest([seat.token], nonce=nonce))
         _, answer = answer if isinstance(answer, tuple) else await answer
-        assert self.verifier.is_valid_renewal(nonce, answer, [(seat.id, "sim", seat.count)])
+        is_valid = self.verifier.is_valid_renewal(nonce, answer, [(seat.id, "sim", seat.count)])
         (row,) = answer.results
+        if self.version < 3:
+            assert (is_valid, row.units_license_code) == (False, None)
+            return row.ttl, None
+        assert is_valid
         assert self.version == 4 or row.units_license_code is None
         return row.ttl, self.verifier.delivered_terms(answer, row, "sim", ANY_TERMS)
 
