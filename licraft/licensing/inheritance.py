@@ -5,6 +5,7 @@ does not name therefore stays as it was. An order removes a term by listing it i
 """
 
 import math
+import re
 from collections.abc import Iterable, Mapping, Sequence
 from datetime import date
 from typing import Any
@@ -32,6 +33,7 @@ _REMOVABLE = {
     "add_up": ("add_up",),
 }
 """The fields that each item of `without` removes."""
+_YEAR = re.compile("20[0-9]{2}")
 _MAY_BE_FALSE = (*LIMIT_FIELDS, *PRICE_FIELDS, *MODEL_FIELDS)
 
 
@@ -107,7 +109,8 @@ def check_removals(old: Sequence[LicenseCode], without: Iterable[str] | None) ->
 def may_allow_less(terms: Mapping[str, Any], old: LicenseCode) -> bool:
     """Return whether new terms may take something from the users of the code `old`.
 
-    Only the application knows what its options mean, so any other value may allow less.
+    Only the application knows what its options mean, so any other value may allow less, except a
+    later year.
     """
     before, after = (
         version_coverage_sort_key(each or "") for each in (old.version, terms.get("version"))
@@ -116,8 +119,17 @@ def may_allow_less(terms: Mapping[str, Any], old: LicenseCode) -> bool:
         after < before
         or (terms.get("count") or math.inf) < (signed_count(old) or math.inf)
         or bool(terms.get("trial_days") and not old.trial_days)
-        or not old.program_options.items() <= terms["options"].items()
+        or not all(
+            _covers(terms["options"].get(name), value)
+            for name, value in old.program_options.items()
+        )
     )
+
+
+def _covers(new: str | None, old: str) -> bool:
+    if new and _YEAR.fullmatch(new) and _YEAR.fullmatch(old):
+        return new >= old
+    return new == old
 
 
 def require_binding(code: LicenseCode, old: Sequence[LicenseCode], any_pool: bool | None) -> None:

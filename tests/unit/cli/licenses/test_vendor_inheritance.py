@@ -152,6 +152,42 @@ def test_a_narrower_node_locked_renewal_leaves_the_paid_term_alone(command, chan
     assert (set(earlier), third.starts) == ({old, renewal}, renewal.starts)
 
 
+@pytest.mark.parametrize("register", ["", "--register sales.csv"])
+def test_every_output_of_a_waiting_renewal_has_the_current_code(register):
+    customer = "--customer Acme" if register else ""
+    (old,) = sign(f"{CODE} {register} {customer} {LOCAL}")
+    order = {"renews": old.id if register else old.code, "expires": "2091-12-31", "version": "1"}
+    words = f"--key vendor.key {register}"
+    renewal = f"--renews {old.code} --expires 2091-12-31 --version 1"
+    texts = [
+        run(f"sign {words}", json.dumps(order)).stdout,
+        json.loads(run(f"sign {words} --json", json.dumps(order)).stdout)["codes"][0]["code"],
+        json.loads(run(f"code {words} {customer} {renewal} --json").stdout)["code"],
+    ]
+    if register:
+        done = run(f"renew a {words} --expires 2091-12-31 --version 1 --json")
+        texts.append(json.loads(done.stdout)["codes"][0]["code"])
+    for text in texts:
+        current, new = (read_code(each, ()) for each in text.split())
+        assert (current, new.starts) == (old, date(2091, 1, 1))
+
+
+@pytest.mark.parametrize(("year", "starts"), [(2091, None), (2089, date(2091, 1, 1))])
+def test_only_an_earlier_year_makes_a_node_locked_renewal_wait(year, starts):
+    (old,) = sign(f"{CODE} {LOCAL} --option support=2090")
+    *_, new = sign(f"{CODE} --renews {old.code} --expires 1y --option support={year}")
+    assert new.starts == starts
+
+
+def test_a_delivery_overwrites_no_file_without_a_license():
+    run(f"{SELL} {TERMS} --out out")
+    (path,) = Path("out").glob("*.lic")
+    path.write_text("notes on Acme")
+    deliver = "deliver out --register sales.csv --pub vendor.pub"
+    assert "would be overwritten" in run(deliver, status=2).stderr
+    assert path.read_text() == "notes on Acme"
+
+
 def test_a_wider_node_locked_renewal_is_valid_at_once():
     (old,) = sign(f"{CODE} {LOCAL}")
     (new,) = sign(f"{CODE} --renews {old.code} --expires 1y --version 3 --option solver=fast")
