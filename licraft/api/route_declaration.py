@@ -17,7 +17,7 @@ from licraft.server.admin.changes.backups import MAX_BACKUP_BYTES
 from licraft.server.license_server import LicenseServer
 
 _POSTS_FOR_READERS = ("preview_license", "preview_policy", "ask", "verify_statement")
-_GETS_NOT_FOR_READERS = ("saved", "server_log", "connection_file")
+_GETS_NOT_FOR_READERS = ("saved", "server_log", "connection_file", "preview_change")
 
 RouteHandler = Callable[[LicenseServer, Any, Mapping[str, str]], Any]
 """A function that handles a request, given the server, the decoded body and the parameters.

@@ -8,12 +8,11 @@ from typing import TYPE_CHECKING
 
 import click
 
-from licraft.cli.common.checkout_filters import CheckoutFilter
-from licraft.cli.common.ending_checkouts import announce_ending
 from licraft.cli.common.parameters.feature_parameter import feature_parameter
 from licraft.cli.common.parameters.input_files import display_path, read_bytes, reject_wrong_file
 from licraft.cli.common.parameters.options import PoolOptions, with_pool_options
-from licraft.cli.common.terminal.confirmation import require_confirmation, yes_option
+from licraft.cli.common.previews import confirm_losses, fetch_preview
+from licraft.cli.common.terminal.confirmation import yes_option
 from licraft.cli.common.terminal.output import (
     Columns,
     is_stderr_terminal,
@@ -182,13 +181,17 @@ def remove(
         literal = printed | {name: name for name in listed}
         names = _collect_users(users, files, literal)
         unique = {name if name in literal else user_key(name): name for name in names}
-        if not yes and announce_ending(
-            client,
-            [CheckoutFilter(None, None, feature)],
-            select=lambda c: c.feature == feature and user_key(c.client.user) in unique,
-        ):
-            require_confirmation("applications that lose their seats may exit without saving")
-        sender = _ChangeSender(partial(client.remove_named_user, feature))
+        previews = {
+            name: fetch_preview(client, "remove-user", name, feature=feature)
+            for name in (() if yes else unique.values())
+        }
+        confirm_losses(previews.values())
+
+        def remove_user(name: str) -> NamedUserChange:
+            with client.unless_changed(previews[name].etag if previews else ""):
+                return client.remove_named_user(feature, name)
+
+        sender = _ChangeSender(remove_user)
         _change_each(pool_options, [*unique.values()], sender)
 
 

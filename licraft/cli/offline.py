@@ -19,7 +19,8 @@ from licraft.cli.common.parameters.options import (
     with_pool_options,
 )
 from licraft.cli.common.parameters.param_types import CountParam
-from licraft.cli.common.terminal.confirmation import require_confirmation, yes_option
+from licraft.cli.common.previews import confirm_change
+from licraft.cli.common.terminal.confirmation import yes_option
 from licraft.cli.common.terminal.errors import DENIED, OK, CommandError
 from licraft.cli.common.terminal.messages import format_paid
 from licraft.cli.common.terminal.output import (
@@ -306,15 +307,10 @@ def write_off(pool_options: PoolOptions, id: str, yes: bool) -> None:
     \b
     licraft offline write-off k3m97qpx --token-file admin.token
     """
-    from licraft.schema.holder_names import name_holder
-
     with pool_options.create_client() as client:
-        if not yes and (held := next((each for each in client.offline() if each.id == id), None)):
-            require_confirmation(
-                f"{(held.product or held).feature}: {name_holder(held.client)} can still use the "
-                f"seats until {held.until}, so usage could exceed the license"
-            )
-        client.write_off(id)
+        etag = "" if yes else confirm_change(client, "write-off", id)
+        with client.unless_changed(etag):
+            client.write_off(id)
     pool_options.print_result(
         {"written_off": id}, f"{id} is written off: its seats are free for others"
     )

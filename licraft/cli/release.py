@@ -7,9 +7,9 @@ import click
 
 from licraft.cli.common.parameters.feature_parameter import feature_parameter
 from licraft.cli.common.parameters.options import PoolOptions, with_pool_options
+from licraft.cli.common.previews import NO_PREVIEW, confirm_losses, fetch_preview
 from licraft.cli.common.terminal.confirmation import (
     after_change,
-    require_confirmation,
     yes_option,
 )
 from licraft.cli.common.terminal.errors import CommandError
@@ -80,16 +80,15 @@ def release(
             return
         note_omitted_sites(client, "your seats")
         chosen = _select_checkouts(client.own_seats(feature), feature, own_client, host, id)
-        if not yes:
-            apps = (
-                f"{each.client.app or 'an application'} on {_format_host(each)}" for each in chosen
-            )
-            require_confirmation(
-                f"{', '.join(apps)} would lose its seat, and may exit without saving"
-            )
-        released = [
-            each for seat in chosen if (each := _release_checkout(client, seat)) is not None
+        previews = [
+            NO_PREVIEW if yes else fetch_preview(client, "release", each.checkout)
+            for each in chosen
         ]
+        confirm_losses([] if yes else previews)
+        results = [
+            _release_checkout(client, s, p.etag) for s, p in zip(chosen, previews, strict=True)
+        ]
+        released = [each for each in results if each is not None]
         seats = sum(
             each.product.count if each.product and each.feature != feature else each.count
             for each in chosen
@@ -187,10 +186,11 @@ def _select_checkouts(
     return allowed
 
 
-def _release_checkout(client: Client, seat: OwnSeat) -> OwnSeat | None:
+def _release_checkout(client: Client, seat: OwnSeat, etag: str) -> OwnSeat | None:
     """Release a checkout. Return None if it has already ended."""
     try:
-        return client.release_seat(seat.checkout)
+        with client.unless_changed(etag):
+            return client.release_seat(seat.checkout)
     except Denied as error:
         if error.code != "not_found":
             raise

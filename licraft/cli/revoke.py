@@ -12,9 +12,9 @@ from licraft.cli.common.checkout_filters import (
     list_names,
     warn_if_incomplete,
 )
-from licraft.cli.common.ending_checkouts import announce_ending
 from licraft.cli.common.parameters.options import PoolOptions, with_pool_options
-from licraft.cli.common.terminal.confirmation import require_confirmation, yes_option
+from licraft.cli.common.previews import NO_PREVIEW, confirm_losses, fetch_preview
+from licraft.cli.common.terminal.confirmation import yes_option
 from licraft.cli.common.terminal.errors import DENIED, OK
 from licraft.cli.common.terminal.output import print_message
 from licraft.errors import ClientError, Denied, NotAuthorized
@@ -69,7 +69,8 @@ def revoke(
     seats are not revoked. A parent pool also revokes checkouts at its sites, and the exit status is
     3 if one of them cannot be reached.
 
-    With --host or --user, the command names the holders, and needs confirmation.
+    With --host or --user, or for a seat that several users share, the command names everyone
+    affected, and needs confirmation. It then revokes only what it has shown.
 
     JSON field: `removed`, with the ID, or with all revoked IDs for --host or --user.
 
@@ -88,16 +89,18 @@ def revoke(
     filters = combine_filters(hosts, users, features)
     with pool_options.create_client() as client:
         if id is not None:
-            client.remove(id)
+            preview = NO_PREVIEW if yes else fetch_preview(client, "revoke", id)
+            confirm_losses([preview] if preview.warning else [])
+            with client.unless_changed(preview.etag):
+                client.remove(id)
             pool_options.print_result({"removed": id}, f"checkout {id} is revoked")
             return OK
-        if not yes and announce_ending(client, filters):
-            require_confirmation("applications that lose their seats may exit without saving")
+        etags = None if yes else _confirm_selection(client, filters)
         revoked: dict[str, AuthorizationView] = {}
         failed_sites = set[str]()
         try:
             listing = least_complete(
-                _revoke_matching(client, each, revoked, failed_sites) for each in filters
+                _revoke_matching(client, each, etags, revoked, failed_sites) for each in filters
             )
         except ClientError:
             if revoked:
@@ -117,9 +120,19 @@ def revoke(
     return OK if ids else DENIED
 
 
+def _confirm_selection(client: Client, filters: list[CheckoutFilter]) -> dict[str, str] | None:
+    """Return the entity tag of each checkout that the user agrees to revoke, or None for any."""
+    previews = [fetch_preview(client, "revoke", None, **each._asdict()) for each in filters]
+    confirm_losses(previews)
+    if NO_PREVIEW in previews:
+        return None
+    return {step.id: step.etag for preview in previews for step in preview.steps}
+
+
 def _revoke_matching(
     client: Client,
     checkout_filter: CheckoutFilter,
+    etags: dict[str, str] | None,
     revoked: dict[str, AuthorizationView],
     failed_sites: set[str],
 ) -> AuthorizationList:
@@ -128,8 +141,11 @@ def _revoke_matching(
         listing = checkout_filter.fetch(client)
         before = len(revoked)
         for each in listing.authorizations:
-            if each.id not in revoked and _try_revoke(client, each, failed_sites):
-                revoked[each.id] = each
+            if each.id in revoked or (etags is not None and each.id not in etags):
+                continue
+            with client.unless_changed(etags[each.id] if etags else ""):
+                if _try_revoke(client, each, failed_sites):
+                    revoked[each.id] = each
         if not listing.truncated or len(revoked) == before:
             return listing
 
@@ -137,8 +153,9 @@ def _revoke_matching(
 def _note_unmatched_names(
     hosts: tuple[str, ...], users: tuple[str, ...], revoked: Collection[AuthorizationView]
 ) -> None:
-    unmatched = [h for h in hosts if not any(is_same_host(h, c.client.host) for c in revoked)]
-    unmatched += [u for u in users if not any(matches_user(u, c.client.user) for c in revoked)]
+    clients = [client for each in revoked for client in each.clients]
+    unmatched = [h for h in hosts if not any(is_same_host(h, c.host) for c in clients)]
+    unmatched += [u for u in users if not any(matches_user(u, c.user) for c in clients)]
     for name in unmatched:
         if "," in name or ";" in name:
             print_message(f"{name} is taken as one name: repeat the option for each name")
@@ -155,7 +172,8 @@ def _try_revoke(client: Client, checkout: AuthorizationView, failed_sites: set[s
     except ClientError as error:
         if isinstance(error, Denied) and error.code == "not_found":
             return True  # The holder has just checked it in.
-        if not checkout.site or isinstance(error, NotAuthorized):
+        is_conflict = isinstance(error, Denied) and error.code == "precondition_failed"
+        if not checkout.site or is_conflict or isinstance(error, NotAuthorized):
             raise
         print_message(str(error))
         failed_sites.add(checkout.site)

@@ -20,6 +20,8 @@ from licraft.server.admin.changes.named_user_lists import NamedUserHandlers
 from licraft.server.admin.changes.policy_preview import PolicyPreviewer
 from licraft.server.admin.changes.release_own_checkouts import OwnCheckoutsHandler
 from licraft.server.admin.changes.release_requests import ReleaseRequests
+from licraft.server.admin.changes.seat_plans import SeatPlanner
+from licraft.server.admin.changes.server_plans import ServerPlanner
 from licraft.server.admin.changes.settings_restore import SettingsRestorer
 from licraft.server.admin.changes.sites import SiteHandlers
 from licraft.server.admin.company import CompanyHandlers
@@ -674,6 +676,18 @@ class AdminComponents:
         self.relay = RequestRelay(context)
         self.process_control = ProcessControl(context, lease, change_handlers)
         self.named_users = NamedUserHandlers(context, views, change_handlers)
+        self.seat_planner = SeatPlanner(
+            context,
+            change_handlers,
+            self.company,
+            self.queue,
+            holders,
+            self.self_release,
+            self.named_users,
+            clients.bookings,
+            responses.unit_of,
+        )
+        self.server_planner = ServerPlanner(context, change_handlers, self.process_control)
         self.sites = SiteHandlers(context, change_handlers)
         self.site_views = SiteViews(context, seat_counter, policy_evaluator, leased_seats)
         self.administrators = AdministratorRegistry(context, change_handlers)

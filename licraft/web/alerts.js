@@ -1,7 +1,7 @@
 // Alerts, planned work and advice. Each links to where it can be fixed, based on its topic and code,
 // never on its text.
 
-import { confirmSetClock } from "./admin-actions.js";
+import { confirmSetClock } from "./set-clock.js";
 import { canAudit, canChange, canSeeLicenseAndPolicy } from "./api.js";
 import { formatDatesIn, formatQuotesIn } from "./format.js";
 import { html } from "./library.js";

@@ -33,10 +33,10 @@ const MIN_SEARCH_CHARS = 2;
 
 function Overview() {
   const searches = (view.value.find || "").trim().length >= MIN_SEARCH_CHARS;
-  const { text, field, is } = currentSearch.value;
+  const { text, filter, is } = currentSearch.value;
   return html`<${StatusSummary} brief=${searches} />
     ${!searches && html`<${DemoHint} /><${SetupChecklist} />`}
-    ${is.includes("silent") ? html`<${UnresponsiveResults} />` : (field || text.length >= MIN_SEARCH_CHARS) && html`<${SearchResults} search=${text} field=${field} />`}
+    ${is.includes("silent") ? html`<${UnresponsiveResults} />` : (filter || text.length >= MIN_SEARCH_CHARS) && html`<${SearchResults} search=${text} filter=${filter} />`}
     ${searches && html`<${SearchHints} />`}
     <${FeatureList} />
     <div class="below" tabindex="-1"><h2 class="unseen">Pool</h2><${ServersPanel} /><${RecentActivity} /></div>`;

@@ -5,7 +5,7 @@ import { ClientName } from "./client-name.js";
 import { countDenials } from "./denials.js";
 import { capitalize, formatCount, formatQuotesIn, formatTime } from "./format.js";
 import { html } from "./library.js";
-import { describeSeats } from "./products.js";
+import { describeSeats, needsSuffix } from "./products.js";
 
 /** The reason for a denial. Prefers the optional `summary`, which omits the feature name. */
 export const reasonOf = ({ summary, text, reason = "" }) => formatQuotesIn(summary || text || reason.replaceAll("_", " "));
@@ -21,12 +21,12 @@ export function reasonSentence(denial) {
 export function DenialList({ all = [], feature = "" }) {
   // Repeated attempts by the same client share one card.
   const alike = Map.groupBy(all, (item) =>
-    JSON.stringify([item.client?.user, item.client?.host, describeSeats(item), item.reason]),
+    JSON.stringify([item.client?.user, item.client?.host, describeSeats(item), needsSuffix(item), item.reason]),
   );
   const cards = [...alike.values()].map((some) => ({ ...some[0], before: countDenials(some) - 1 }));
   const card = (
     item,
-  ) => html`<${ClientName} client=${item.client} /> requested ${describeSeats(item, item.feature !== feature)} at${" "}
+  ) => html`<${ClientName} client=${item.client} /> requested ${describeSeats(item, item.feature !== feature)}${needsSuffix(item)} at${" "}
     ${formatTime(item.time)}${item.before > 0 && ` (${formatCount(item.before, "earlier attempt")})`}
     <p>${reasonSentence(item)}.${item.help && ` Possible fix: ${formatQuotesIn(item.help)}.`}</p>`;
   return html`<${Cards} title="Denied today" kind="denied" all=${cards} card=${card} />`;

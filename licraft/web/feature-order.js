@@ -75,9 +75,9 @@ effect(() => {
 
 /** The names of the features that match the filter and the search, or pay for a product that does, in display order. */
 export const matchingFeatures = computed(() => {
-  const { words, field, is } = currentSearch.value;
+  const { words, filter, is } = currentSearch.value;
   const tests = [view.value.show, ...is].filter((name) => name && FILTERS.has(name));
-  if (!words && !tests.length && (field || is.length)) return [];
+  if (!words && !tests.length && (filter || is.length)) return [];
   const matches = (name) => name.toLowerCase().includes(words.toLowerCase());
   const paying = new Set(productNames.value.filter(matches).flatMap(featuresPayingFor));
   const named = sortedFeatures.value.filter((name) => matches(name) || paying.has(name));

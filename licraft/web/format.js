@@ -86,6 +86,9 @@ export function formatExpiry(text) {
 /** Rewrite the ISO dates in a server message in the web UI's date format. */
 export const formatDatesIn = (text) => text.replace(/(?<= )\d{4}-\d\d-\d\d(?![\w-])/g, formatDate);
 
+/** Rewrite the ISO times in a server message in the local time zone. */
+export const formatTimesIn = (text) => text.replace(/\d{4}-\d\d-\d\dT\d\d:\d\d:\d\dZ/g, (time) => formatTime(time));
+
 /** Replace the backticks in a server message with quotation marks. */
 export const formatQuotesIn = (text) => text.replace(/`([^`]*)`/g, "“$1”");
 

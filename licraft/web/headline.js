@@ -28,12 +28,6 @@ function failureTolerance(servers) {
   return Math.min(healthy.length - quorum, granting.length - 1);
 }
 
-/** Whether the pool still has a quorum if the named server stops. */
-export function keepsQuorumWithout(name) {
-  const servers = pool.value.servers.filter(isVoter);
-  return 2 * servers.filter((item) => item.name !== name && isReachable(item)).length > servers.length;
-}
-
 /** Return the headline in two parts: `bad` states the problem, if any, and `rest` is the remaining text. */
 export function headline() {
   const { server, leader, concerns = [] } = pool.value;
@@ -91,8 +85,8 @@ const byUnit = (all) => ["seat", "unit"].map((unit) => all.filter(({ counts }) =
 function shortageHeadline(short) {
   const groups = byUnit(short);
   const needs = groups.map((some) => formatAmount(some[0], sum(some, seatsShort), "more"));
-  // Units are often left over that are too few for a product.
-  const isExhausted = (item) => hasNoIdleSeats(item) && !(item.counts.kind === "units" && (freeSeats(item) || item.counts.held_for_queue));
+  // Units are often left over that are too few for a product, and seats may be of another edition.
+  const isExhausted = (item) => hasNoIdleSeats(item) && !item.counts.available && !(item.counts.kind === "units" && (freeSeats(item) || item.counts.held_for_queue));
   const state = short.every(isExhausted) ? "full" : `short of ${formatList(groups.map(([{ counts }]) => `${counts.unit}s`))}`;
   const names = short.map((seats) => seats.feature);
   return { bad: statement(names, `is ${state}`, `are ${state}`), rest: `Waiting requests need ${formatList(needs)}.` };

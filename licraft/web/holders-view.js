@@ -9,9 +9,9 @@ import { parseSearch } from "./search.js";
 
 export function HoldersView() {
   const { show, user = "" } = view.value;
-  const { text, field, is } = parseSearch(canSeeNames() ? user : "");
+  const { text, filter, is } = parseSearch(canSeeNames() ? user : "");
   const silent = show === "silent" || is.includes("silent");
-  const resource = useHolders("", text, { silent, field });
+  const resource = useHolders("", text, { silent, filter });
   const noMatches = text ? `No holders match “${text}”.` : "No seats are checked out.";
   return html`<h1 class="heading">Seat holders</h1>
     <${Filters} all=${{ "": "All", silent: "Unresponsive" }}>

@@ -1,13 +1,13 @@
 // The table of seat holders, for one feature, all features or a search.
 
 import { apiRequest, canChange, canSeeNames } from "./api.js";
+import { confirmChange } from "./changes.js";
 import { isLingering } from "./client-name.js";
 import { formatCount, formatDuration, formatNumber, formatTime } from "./format.js";
 import { html, useMemo, useState } from "./library.js";
 import { LoadStatus, useResource } from "./polling.js";
-import { formatRequested, formatTotalUnits, formatUnits, isAbout, requested } from "./products.js";
+import { formatEdition, formatRequested, formatTotalUnits, formatUnits, isAbout, requested } from "./products.js";
 import { openReleaseRequestDialog } from "./release-requests.js";
-import { confirmRevoke, confirmRevokeAll } from "./revoke.js";
 import { updateView, view, viewUrl } from "./router.js";
 import { queryWithSites, siteSuffix, UnreachedSites } from "./site-coverage.js";
 import { pool, unitOf } from "./state.js";
@@ -26,17 +26,17 @@ const FULL_LIST_POLL_MS = 30_000;
 
 /**
  * Poll the holders, and reload them after relevant events. Only the oldest checkouts are loaded until
- * `showAll` is called. `silent` selects unresponsive clients. If `field` is given, `search` must match
- * that field's whole value.
+ * `showAll` is called. `silent` selects unresponsive clients. A `filter` of user and host replaces the
+ * substring `search`.
  */
-export function useHolders(feature, search, { silent = false, field = "" } = {}) {
-  const cacheKey = JSON.stringify([feature, search, silent]);
+export function useHolders(feature, search, { silent = false, filter } = {}) {
+  const cacheKey = JSON.stringify([feature, search, silent, filter]);
   const [wholeOf, setWholeOf] = useState("");
-  const whole = silent || Boolean(field) || wholeOf === cacheKey || Boolean(view.value.by);
+  const whole = silent || Boolean(filter) || wholeOf === cacheKey || Boolean(view.value.by);
   const query = queryWithSites({
     limit: whole ? PAGE_SIZE : INITIAL_LIMIT,
     ...(feature && { feature }),
-    ...(search && { search }),
+    ...(filter ?? (search && { search })),
     ...(silent && canSeeNames() && { silent: overdueAfterSeconds() }),
   });
   const [long, setLong] = useState(false);
@@ -48,12 +48,7 @@ export function useHolders(feature, search, { silent = false, field = "" } = {})
     ...(long && { intervalMs: FULL_LIST_POLL_MS }),
   });
   if (long !== resource.result?.authorizations.length > 5 * INITIAL_LIMIT) setLong(!long);
-  const result = useMemo(() => {
-    if (!field || !resource.result) return resource.result;
-    const own = ({ client }) => client[field]?.toLowerCase().normalize() === search.toLowerCase().normalize();
-    return { ...resource.result, authorizations: resource.result.authorizations.filter(own) };
-  }, [resource.result, field]);
-  return { ...resource, result, long, showAll: !whole && (() => setWholeOf(cacheKey)) };
+  return { ...resource, long, showAll: !whole && (() => setWholeOf(cacheKey)) };
 }
 
 /** Load every page of a list. Consecutive pages overlap, so holders are deduplicated by ID. */
@@ -93,7 +88,7 @@ function RevokeHostButtons({ rows }) {
   return hosts.map(
     ([host, own]) => html`<p key=${host}>
       <b>${host}</b> holds ${formatRequested(own)} in this list.${" "}
-      <button onClick=${() => confirmRevokeAll("host", host)} aria-label=${`Revoke all seats of ${host}`}>Revoke all</button>
+      <button onClick=${() => confirmChange("revoke", { host })} aria-label=${`Revoke all seats of ${host}`}>Revoke all</button>
     </p>`,
   );
 }
@@ -136,8 +131,7 @@ export function Holders({ resource, label, emptyText, feature = "", onlySilent =
     ${old}`;
 }
 
-/** The version and options that a holder counts toward, if its feature has several. */
-const formatEdition = ({ version, options = [] }) => [version, ...options].filter(Boolean).join(" ");
+const formatSharers = ({ sharers = [] }) => sharers.map(({ user, host }) => [user, host].filter(Boolean).join("@")).join(", ");
 
 function columns(asOf, withFeature, rows) {
   const withProducts = rows.some((item) => item.product);
@@ -165,6 +159,12 @@ function columns(asOf, withFeature, rows) {
       kind: "text edition",
       value: formatEdition,
       cell: (item) => html`<span title=${formatEdition(item)}>${formatEdition(item)}</span>`,
+    },
+    rows.some((item) => item.sharers) && {
+      title: "Shared with",
+      kind: "text sharers",
+      value: formatSharers,
+      cell: (item) => item.sharers && html`<span title=${formatSharers(item)}>${formatSharers(item)}</span>`,
     },
     canSeeNames() && { ...text("Application", "app", "wide"), sortKey: "program" },
     {
@@ -213,7 +213,7 @@ function RowActions({ one: item }) {
   return html`<button class=${may && "wide"} aria-label=${`Ask ${who} to release the seat`} onClick=${() => openReleaseRequestDialog(item)}>
       Ask
     </button>
-    ${may && html`<button aria-label=${`Revoke the checkout of ${who}`} onClick=${() => confirmRevoke(item)}>Revoke</button>`}`;
+    ${may && html`<button aria-label=${`Revoke the checkout of ${who}`} onClick=${() => confirmChange("revoke", { id: item.id })}>Revoke</button>`}`;
 }
 
 /** A note on an unusual checkout: unresponsive, lingering or part of a job's booking. */

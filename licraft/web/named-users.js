@@ -1,6 +1,7 @@
 // The named users of a feature: who has a place, and dialogs that assign and remove users.
 
 import { ApiError, apiRequest, canChange } from "./api.js";
+import { confirmChange } from "./changes.js";
 import { now } from "./clock.js";
 import { ChangeForm, openDialog } from "./dialog.js";
 import { formatCount, formatDuration, formatNumber, formatTime } from "./format.js";
@@ -65,7 +66,7 @@ function columns(feature) {
   const actions = (row) =>
     row.status === "removed"
       ? html`<button aria-label=${`Restore ${row.user}`} onClick=${() => openAddDialog(feature, row.user)}>Restore</button>`
-      : html`<button aria-label=${`Remove ${row.user}`} onClick=${() => openRemoveDialog(feature, row)}>Remove</button>`;
+      : html`<button aria-label=${`Remove ${row.user}`} onClick=${() => confirmChange("remove-user", { id: row.user, feature }, () => assign(feature, row.user))}>Remove</button>`;
   return [
     { title: "User", kind: "text", value: (row) => row.user, cell: ({ user }) => html`<b title=${user}>${user}</b>` },
     {
@@ -128,27 +129,6 @@ function openAddDialog(feature, removedUser = "") {
       <label>User names<textarea name="user" rows="3" defaultValue=${removedUser} required spellcheck="false" autofocus /></label>
       <label class="file">Or choose a text or CSV file<input type="file" onChange=${loadFile} /></label>
       <p class="soft small">Enter login names with commas or on separate lines, or paste them from a spreadsheet. Case and domain are ignored.</p>
-    <//>`,
-  );
-}
-
-function openRemoveDialog(feature, row) {
-  const { user, first_used_at: firstUsedAt } = row;
-  const onConfirm = async () => {
-    const { free_at: freeAt } = await apiRequest(`${pathOf(feature)}/remove`, { method: "POST", body: { user } });
-    const message = `Removed ${user} from ${feature}. The place ${freeAt ? `becomes free at ${formatTime(freeAt)}` : "is free"}.`;
-    return { message, undo: () => assign(feature, user) };
-  };
-  const until = isWaiting(row) ? `at least until ${formatTime(row.reassignable_at)}` : "until those seats have expired";
-  openDialog(
-    () => html`<${ChangeForm} title=${`Remove ${user} from ${feature}?`} submitLabel="Remove" dangerous onConfirm=${onConfirm}>
-      <p>
-        ${
-          firstUsedAt
-            ? `This user's applications lose their seats at their next heartbeat. The place stays taken ${until}.`
-            : "This user has never used the feature, so the place is free immediately."
-        }
-      </p>
     <//>`,
   );
 }

@@ -1,7 +1,7 @@
 // The panels below the feature list: servers, sites, license file, backup, pending borrows and recent activity.
 
-import { confirmDrain } from "./admin-actions.js";
 import { canAudit, canChange, canSeeLicenseAndPolicy } from "./api.js";
+import { confirmDrain } from "./changes.js";
 import { eventText } from "./audit-text.js";
 import { ClientName, isLingering } from "./client-name.js";
 import { formatCount, formatDatesIn, formatNumber, formatQuotesIn, formatTime } from "./format.js";

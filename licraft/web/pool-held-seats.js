@@ -1,20 +1,21 @@
 // Pool-held seats: seats that are checked out for offline use or booked for a job.
 
-import { confirmEndBooking, confirmWriteOff } from "./admin-actions.js";
 import { canChange, canSeeNames } from "./api.js";
 import { Cards } from "./cards.js";
+import { confirmChange } from "./changes.js";
 import { ClientName } from "./client-name.js";
 import { formatTime } from "./format.js";
 import { html } from "./library.js";
 import { LoadStatus, useResource } from "./polling.js";
 import { describeSeats } from "./products.js";
+import { withFilter } from "./search.js";
 
 const POLL_MS = 15_000;
 
 const isRelevant = ({ kind }) => kind === "offline" || kind === "administration";
 
-export const useOffline = () => useResource(canSeeNames() && "v1/offline", isRelevant, { intervalMs: POLL_MS });
-export const useBookings = () => useResource(canSeeNames() && "v1/bookings", isRelevant);
+export const useOffline = (filter) => useResource(canSeeNames() && withFilter("v1/offline", filter), isRelevant, { intervalMs: POLL_MS });
+export const useBookings = (filter) => useResource(canSeeNames() && withFilter("v1/bookings", filter), isRelevant);
 
 /** List the offline checkouts that pass `test`. */
 export function OfflineSeats({ resource, test, withFeature = false }) {
@@ -29,7 +30,7 @@ export function OfflineSeats({ resource, test, withFeature = false }) {
       !seats.written_off &&
       html`<button
         aria-label=${`Write off the offline seats of ${seats.client.user || "an unnamed user"}`}
-        onClick=${() => confirmWriteOff(seats)}
+        onClick=${() => confirmChange("write-off", { id: seats.id })}
       >
         Write off
       </button>`
@@ -55,7 +56,7 @@ export function Bookings({ resource, test, withFeature = false }) {
     </div>
     ${
       canChange() &&
-      html`<button aria-label=${`End the booking of job ${booking.id}`} onClick=${() => confirmEndBooking(booking)}>
+      html`<button aria-label=${`End the booking of job ${booking.id}`} onClick=${() => confirmChange("end-booking", { id: booking.id })}>
         End
       </button>`
     }`;

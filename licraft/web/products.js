@@ -28,6 +28,22 @@ export function describeSeats(item, withFeature = true) {
   return formatCount(count, unit) + (named ? ` of ${feature}` : "") + unitsSuffix(item);
 }
 
+/** The version and options that a holder counts toward, or that a request needs. */
+export const formatEdition = ({ version, options = [] }) => [version, ...options].filter(Boolean).join(" ");
+
+/** Return a suffix such as ` (edition=pro)` for a request that needs particular seats. */
+export const needsSuffix = (item) => formatEdition(item) && ` (${formatEdition(item)})`;
+
+/** Format seat counts per feature, such as `3 of cad and 2 of sim (50 units)`. */
+export const formatSeatsByFeature = (all) =>
+  formatList(
+    [...Map.groupBy(all, (item) => requested(item).feature)].map(([name, some]) => {
+      const paid = formatTotalUnits(some);
+      return `${totalRequested(some)} of ${name}${paid && ` (${paid})`}`;
+    }),
+    5,
+  );
+
 /** The total number of seats that some applications asked for. */
 export const totalRequested = (all) => all.reduce((sum, item) => sum + requested(item).count, 0);
 

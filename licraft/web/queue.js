@@ -1,14 +1,14 @@
 // A feature's queue of waiting requests, in the order in which they will be served.
 
-import { confirmMoveToFront } from "./admin-actions.js";
 import { apiRequest, canChange, canSeeNames } from "./api.js";
 import { Cards } from "./cards.js";
+import { confirmChange } from "./changes.js";
 import { ClientName } from "./client-name.js";
 import { secondsSince } from "./clock.js";
 import { formatDuration, formatList, formatQuotesIn, totalSeats } from "./format.js";
 import { html } from "./library.js";
 import { LoadStatus, useResource } from "./polling.js";
-import { describeSeats } from "./products.js";
+import { describeSeats, needsSuffix } from "./products.js";
 import { queryWithSites, siteSuffix, UnreachedSites } from "./site-coverage.js";
 import { useWaitEstimate } from "./wait-estimate.js";
 import { competesForSeats, waitReason } from "./wait-reasons.js";
@@ -17,10 +17,10 @@ import { competesForSeats, waitReason } from "./wait-reasons.js";
 const POLL_MS = 2000;
 const KINDS = ["waiting", "granted", "denied", "administration"];
 
-/** Poll the queue of one feature, or of all features. */
-export const useQueue = (feature) =>
+/** Poll the queue of one feature, or the requests for all features that match a `filter`. */
+export const useQueue = (feature, filter) =>
   useResource(
-    `v1/queue?${queryWithSites(feature ? { feature } : {})}`,
+    `v1/queue?${queryWithSites(feature ? { feature } : filter)}`,
     ({ kind }) => KINDS.includes(kind),
     { intervalMs: POLL_MS, ...(feature && { load: (path) => loadOwnQueue(path, feature) }) },
   );
@@ -61,14 +61,14 @@ function Queue({ name, queue }) {
 /** List waiting requests. `left` renders a request's estimated remaining wait. */
 export function WaitingRequests({ all, total, left, withFeature = false }) {
   const card = (item) => html`<div>
-      ${item.place}. <${ClientName} client=${item.client} />${siteSuffix(item)} needs ${describeSeats(item, withFeature)},${" "}
+      ${item.place}. <${ClientName} client=${item.client} />${siteSuffix(item)} needs ${describeSeats(item, withFeature)}${needsSuffix(item)},${" "}
       waiting ${formatDuration(secondsSince(item.since))} (${waitReason(item)})${left?.(item)}
     </div>
     ${
       canChange() &&
       item.place > 1 &&
       !item.site &&
-      html`<button aria-label=${`Move to front: ${item.client.user || "unnamed"}`} onClick=${() => confirmMoveToFront(item)}>
+      html`<button aria-label=${`Move to front: ${item.client.user || "unnamed"}`} onClick=${() => confirmChange("move-to-front", { id: item.id })}>
         Move to front
       </button>`
     }`;

@@ -10,13 +10,13 @@ import { Holders, useHolders } from "./holders.js";
 import { html } from "./library.js";
 import { ServerList } from "./overview-panels.js";
 import { usePolicy } from "./policy.js";
-import { LoadStatus } from "./polling.js";
+import { LoadStatus, useResource } from "./polling.js";
 import { Bookings, OfflineSeats, useBookings, useOffline } from "./pool-held-seats.js";
 import { MatchingProducts } from "./price-list.js";
 import { useQueue, WaitingRequests } from "./queue.js";
 import { ReleaseRequests, useReleaseRequests } from "./release-requests.js";
 import { viewUrl } from "./router.js";
-import { currentSearch } from "./search.js";
+import { currentSearch, withFilter } from "./search.js";
 import { OmittedAtSites } from "./site-coverage.js";
 import { pool } from "./state.js";
 import { UnknownUser, UserSummary } from "./user-summary.js";
@@ -24,60 +24,58 @@ import { UnknownUser, UserSummary } from "./user-summary.js";
 /** The maximum number of matching users and hosts that each get a summary. */
 const MAX_SUMMARIES = 3;
 
-/** If `field` is "user" or "host", `search` must match that field's whole value. */
-export function SearchResults({ search, field }) {
-  const lowercase = search.toLowerCase().normalize();
-  const has = (text) => (field ? text?.toLowerCase().normalize() === lowercase : Boolean(text?.toLowerCase().normalize().includes(lowercase)));
-  const fields = field ? [field] : ["user", "host"];
-  const fits = ({ client }) => fields.some((item) => has(client?.[item]));
-  const [holders, queue, offline, bookings] = [
-    useHolders("", search, { field }),
-    useQueue(),
-    useOffline(),
-    useBookings(),
+/** With a `filter`, the server selects by user and host. Otherwise `search` is a substring. */
+export function SearchResults({ search, filter }) {
+  const lowercase = (filter?.user ?? filter?.host ?? search).toLowerCase().normalize();
+  const has = (text) => Boolean(text?.toLowerCase().normalize().includes(lowercase));
+  const fits = ({ client }) => Boolean(filter) || has(client?.user) || has(client?.host);
+  const names = canSeeNames() && filter;
+  const [holders, queue, offline, bookings, refused] = [
+    useHolders("", search, { filter }),
+    useQueue("", names),
+    useOffline(filter),
+    useBookings(filter),
+    useResource(names && withFilter("v1/denials", filter), ({ kind }) => kind === "denied"),
   ];
   const policy = usePolicy();
-  const asks = useReleaseRequests().filter((item) => fits(item) || has(item.by));
+  const refusedIds = new Set(refused.result?.events.map(({ id }) => id));
   const known = {
     holds: holders.result?.authorizations ?? [],
-    waits: queue.result?.waiting.filter(fits) ?? [],
-    denied: [...deniedToday.value.values()].flat().filter(fits),
+    waits: (canSeeNames() && queue.result?.waiting.filter(fits)) || [],
+    denied: [...deniedToday.value.values()].flat().filter(filter ? ({ id }) => refusedIds.has(id) : fits),
     offline: offline.result?.seats.filter(fits) ?? [],
     booked: bookings.result?.bookings.filter(fits) ?? [],
   };
-  const servers = pool.value.servers.filter(({ name }) => !field && has(name));
+  const asks = useReleaseRequests().filter((item) =>
+    filter ? known.holds.some(({ id }) => id === item.checkout) || item.by === filter.user : fits(item) || has(item.by),
+  );
+  const servers = pool.value.servers.filter(({ name }) => !filter && has(name));
   const lines = (policy.result?.text ?? "").split("\n").map((text, at) => ({ id: at + 1, text }));
-  const people = matchingNames(Object.values(known).flat(), fields, has);
-  const exact = people.filter(({ name }) => name.toLowerCase().normalize() === lowercase);
+  const entries = Object.values(known).flat();
+  const people = filter ? entries.slice(0, 1).map(() => ({ name: search, filter, select: () => true })) : matchingNames(known, has);
+  const exact = people.filter(({ name }) => filter || name.toLowerCase().normalize() === lowercase);
   const answered = exact.length ? exact : people.length <= MAX_SUMMARIES ? people : [];
   const read =
-    denials.value && [holders, queue, offline, bookings].every((item) => item.result && !item.error);
+    denials.value && [holders, queue, offline, bookings, ...(filter ? [refused] : [])].every((item) => item.result && !item.error);
   const other = servers.length > 0 || matchingFeatures.value.length > 0;
-  const unknownUser =
-    field !== "host" && read && !exact.length && !other && !holders.result.truncated && people.length <= MAX_SUMMARIES;
+  const isHost = filter && !filter.user;
+  const unknownUser = !isHost && read && !exact.length && !other && !holders.result.truncated && people.length <= MAX_SUMMARIES;
   return html`<section class="box found" aria-label="Search results">
     <h2 class="unseen">Search results</h2>
     <div aria-live="polite">
-      ${unknownUser && html`<${UnknownUser} key=${search} name=${search} silent=${queue.result.silent} unreached=${holders.result.unreached} />`}
-      ${field === "host" && read && !people.length && html`<p>No checkouts, waiting requests or recent denials for host “<bdi>${search}</bdi>”.</p>`}
-      ${answered.map(
-        (item) => html`<${UserSummary}
-          key=${item.field + item.name}
-          ...${item}
-          known=${known}
-          atLeast=${holders.result?.truncated}
-        />`,
-      )}
+      ${unknownUser && html`<${UnknownUser} key=${search} name=${search} client=${filter ?? { user: search }} silent=${queue.result.silent} unreached=${holders.result.unreached} />`}
+      ${isHost && read && !people.length && html`<p>No checkouts, waiting requests or recent denials for host “<bdi>${search}</bdi>”.</p>`}
+      ${answered.map((item) => html`<${UserSummary} key=${JSON.stringify(item.filter)} ...${item} known=${known} atLeast=${holders.result?.truncated} />`)}
       ${!canSeeNames() && !other && html`<p>No feature or server matches “${search}”. This pool hides all user and host names from guests. Sign in to search for them.</p>`}
     </div>
-    ${!field && html`<${MatchingProducts} search=${search} />`}
+    ${!filter && html`<${MatchingProducts} search=${search} />`}
     <${ReleaseRequests} title="Release requests" all=${asks} />
     <${WaitingRequests} all=${known.waits} withFeature />
     <${LoadStatus} resource=${queue} what="the queue" quiet />
     <${DenialList} all=${known.denied} />
     <${OfflineSeats} resource=${offline} test=${fits} withFeature />
     <${Bookings} resource=${bookings} test=${(item) => fits(item) || has(item.id)} withFeature />
-    ${known.holds.length > 0 && html`<h3>${field ? `Checkouts of ${search}` : `Checkouts whose user, host or application matches “${search}”`}</h3>`}
+    ${known.holds.length > 0 && html`<h3>${filter ? `Checkouts of ${search}` : `Checkouts whose user, host or application matches “${search}”`}</h3>`}
     ${canSeeNames() && html`<${Holders} resource=${holders} label="Matching checkouts" />`}
     <${OmittedAtSites} />
     ${servers.length > 0 && html`<${MatchingServers} all=${servers} />`}
@@ -91,11 +89,11 @@ export function SearchResults({ search, field }) {
 
 /** The results for `is:silent`: clients that have missed heartbeats. */
 export function UnresponsiveResults() {
-  const { text, field } = currentSearch.value;
+  const { text, filter } = currentSearch.value;
   return html`<section class="box found" aria-label="Search results">
     <h2 class="unseen">Search results</h2>
     <h3>Unresponsive clients</h3>
-    <${Holders} resource=${useHolders("", text, { silent: true, field })} label="Matching checkouts" emptyText="No unresponsive clients." onlySilent />
+    <${Holders} resource=${useHolders("", text, { silent: true, filter })} label="Matching checkouts" emptyText="No unresponsive clients." onlySilent />
   </section>`;
 }
 
@@ -110,13 +108,17 @@ export function SearchHints() {
   </p>`;
 }
 
-/** The distinct user and host names in `entries` that pass `test`. */
-function matchingNames(entries, fields, test) {
-  return fields.flatMap((field) =>
-    [...new Set(entries.map(({ client }) => client?.[field]))]
-      .filter(test)
-      .map((name) => ({ field, name })),
-  );
+/** The distinct user and host names in the lists `known` that pass `test`, each with its part of the lists. */
+function matchingNames(known, test) {
+  const lists = Object.entries(known);
+  return ["user", "host"].flatMap((field) => {
+    const names = new Set(lists.flatMap(([, all]) => all.map(({ client }) => client?.[field])));
+    return [...names].filter(test).map((name) => ({
+      name,
+      filter: { [field]: name },
+      select: ({ client }) => client?.[field] === name,
+    }));
+  });
 }
 
 const MatchingServers = ({ all }) =>

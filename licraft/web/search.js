@@ -13,20 +13,23 @@ const FILTER = /(?<=^|\s)(is|user|host|machine):\s*(?:"([^"]*)"?|(\S*))/gi;
 
 /**
  * Parse a search. `is` lists the `is:` filters, and `words` is the free text, which is matched against
- * feature names. With a user or host filter, `field` names that field and `text` is its value. Otherwise
- * `text` equals `words`.
+ * feature names. If there is a `filter`, it has the `user` and `host` for the server to match, and `text`
+ * names them. Otherwise `text` equals `words`.
  */
 export function parseSearch(find) {
-  const result = { is: [], field: "", text: "" };
+  const is = [];
+  let filter;
   const rest = find.replace(FILTER, (_, key, quoted, plain) => {
     const value = quoted ?? plain;
-    if (key.toLowerCase() === "is") result.is.push(value.toLowerCase());
-    else if (value) Object.assign(result, { field: FIELDS.get(key.toLowerCase()), text: value });
+    if (key.toLowerCase() === "is") is.push(value.toLowerCase());
+    else if (value) filter = { ...filter, [FIELDS.get(key.toLowerCase())]: value };
     return "";
   });
   const words = rest.trim();
-  return { ...result, is: result.is.filter(Boolean), text: result.text || words, words };
+  return { is: is.filter(Boolean), filter, text: filter ? [filter.user, filter.host].filter(Boolean).join(" on ") : words, words };
 }
+
+export const withFilter = (path, filter) => (filter ? `${path}?${new URLSearchParams(filter)}` : path);
 
 const find = computed(() => view.value.find || "");
 export const currentSearch = computed(() => parseSearch(find.value));

@@ -2,10 +2,11 @@
 
 import { AlertList, currentAlerts, isAboutSites } from "./alerts.js";
 import { apiRequest, canChange } from "./api.js";
+import { confirmChange } from "./changes.js";
 import { ChangeForm, openDialog } from "./dialog.js";
-import { formatCount, formatDuration, formatNumber, formatTime } from "./format.js";
-import { isReachable, keepsQuorumWithout } from "./headline.js";
-import { html, useMemo, useState } from "./library.js";
+import { formatCount, formatNumber, formatTime } from "./format.js";
+import { isReachable } from "./headline.js";
+import { html, useMemo } from "./library.js";
 import { ServerList } from "./overview-panels.js";
 import { LoadStatus, useResource } from "./polling.js";
 import { updateView, view, viewUrl } from "./router.js";
@@ -52,8 +53,8 @@ export function ServerDetails() {
 const ServerControls = ({ name }) =>
   html`<p class="orders">
     <button onClick=${() => confirmReload(name)}>Reload files</button>
-    <button onClick=${() => openDialog(() => html`<${StopDialog} name=${name} order="restart" />`)}>Restart</button>
-    <button onClick=${() => openDialog(() => html`<${StopDialog} name=${name} order="stop" />`)}>Shut down</button>
+    <button onClick=${() => confirmChange("restart", { id: name })}>Restart</button>
+    <button onClick=${() => confirmChange("stop", { id: name })}>Shut down</button>
   </p>`;
 
 function confirmReload(name) {
@@ -71,40 +72,6 @@ function confirmReload(name) {
       </p>
     <//>`,
   );
-}
-
-function StopDialog({ name, order }) {
-  const [refused, setRefused] = useState(false);
-  const stops = order === "stop";
-  const needed = refused || !keepsQuorumWithout(name);
-  const submitLabel = stops ? "Shut down" : "Restart";
-  const onConfirm = async () => {
-    try {
-      await apiRequest(path(name, needed ? `${order}?anyway=true` : order), { method: "POST", timeoutMs: 20_000 });
-    } catch (error) {
-      if (error.field === "anyway") setRefused(true);
-      throw error;
-    }
-    return { message: `${name} ${stops ? "is shutting down" : "is restarting"}.` };
-  };
-  return html`<${ChangeForm} title=${`${submitLabel} ${name}?`} submitLabel=${needed ? `${submitLabel} anyway` : submitLabel} dangerous=${stops || needed} onConfirm=${onConfirm}>
-    ${
-      needed
-        ? html`<p class="bad">
-              ${!hasOneServer.value && `Without ${name} the pool loses quorum. `}No seats are granted until the server is back, and clients
-              lose their seats if that takes longer than ${formatDuration(pool.value.ttl)}.
-            </p>
-            <label class="inline"><input type="checkbox" required />I understand that no seats will be granted during this time</label>`
-        : html`<p>Clients keep their seats, and the other servers continue to grant seats.</p>`
-    }
-    <p class="soft">
-      ${
-        stops
-          ? "You cannot start the server again from the web UI. It must be started on its host."
-          : "The server restarts in a few seconds with its current configuration file. If that file is invalid, the server stays down."
-      }
-    </p>
-  <//>`;
 }
 
 const COLUMNS = [

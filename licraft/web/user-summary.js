@@ -1,17 +1,17 @@
 // The search summary for one user or host: queue position, reason for a denial, and whom to contact.
 
 import { canChange } from "./api.js";
+import { confirmChange } from "./changes.js";
 import { secondsSince } from "./clock.js";
 import { contactOf, LinkedText } from "./contact.js";
 import { reasonOf, reasonSentence } from "./denial-list.js";
-import { formatDuration, formatList, formatTime, ordinal } from "./format.js";
+import { formatDuration, formatList, formatQuotesIn, formatTime, ordinal } from "./format.js";
 import { FeatureLink } from "./holders.js";
 import { html, useState } from "./library.js";
 import { LoadStatus, useResource } from "./polling.js";
-import { formatRequested, formatUnits, isAbout, requested } from "./products.js";
+import { formatRequested, formatSeatsByFeature, formatUnits, isAbout, needsSuffix, requested } from "./products.js";
 import { seatsUpTo, useQueue } from "./queue.js";
-import { setLikelyRequester } from "./release-requests.js";
-import { confirmRevokeAll, formatSeatsByFeature } from "./revoke.js";
+import { openReleaseRequestDialog, setLikelyRequester } from "./release-requests.js";
 import { viewUrl } from "./router.js";
 import { ReleasableSeats } from "./self-release.js";
 import { canGrant, featureNames, featuresPayingFor, productNames } from "./state.js";
@@ -25,9 +25,9 @@ const MAX_ITEMS = 3;
  */
 const NAMES_CONTACT = /\b(ask|call|contact|write)\b|\w@\w|https?:/i;
 
-/** Summarize the user or host `name`; `field` is "user" or "host". `known` holds all search matches. */
-export function UserSummary({ field, name, known, atLeast }) {
-  const own = (all) => all.filter(({ client }) => client[field] === name);
+/** Summarize the user or host `name`, whose entries in `known` pass `select`. `filter` selects them at the server. */
+export function UserSummary({ name, filter, select, known, atLeast }) {
+  const own = (all) => all.filter(select);
   const [holds, waits, offline, booked] = [
     known.holds,
     known.waits,
@@ -47,13 +47,13 @@ export function UserSummary({ field, name, known, atLeast }) {
         ${who} is ${ordinal(item.place)} in the queue for <${FeatureLink} feature=${item.feature} />${item.product && ` to run ${nameOf(item)}`} (${waitReason(item)})${seatPositionSuffix(item)},
         ${" "}and has waited <span aria-live="off">${formatDuration(secondsSince(item.since))}</span>.${" "}
         ${competesForSeats(item) && html`<${QueueWait} feature=${item.feature} place=${item.place} />`}${" "}
-        <${ContactHint} feature=${item.feature} user=${item.client.user} full=${competesForSeats(item)} />
+        <${WaitingHint} request=${item} />
       </p>`,
     )}
     ${denied.slice(0, MAX_ITEMS).map(
       (item) => html`<div key=${nameOf(item)}>
-        <p>${who} was denied <${FeatureLink} feature=${nameOf(item)} /> at ${formatTime(item.time)}: ${reasonOf(item)}.</p>
-        <${AvailabilityCheck} feature=${nameOf(item)} client=${item.client} seats=${requested(item).count} before=${reasonOf(item)} />
+        <p>${who} was denied <${FeatureLink} feature=${nameOf(item)} />${needsSuffix(item)} at ${formatTime(item.time)}: ${reasonOf(item)}.</p>
+        <${AvailabilityCheck} request=${item} before=${reasonOf(item)} />
       </div>`,
     )}
     ${
@@ -62,13 +62,13 @@ export function UserSummary({ field, name, known, atLeast }) {
         ${who} has ${atLeast && "at least "}${formatRequested(holds)}: ${formatSeatsByFeature(holds)}.${" "}
         ${
           canChange() &&
-          html`<button onClick=${() => confirmRevokeAll(field, name)} aria-label=${`Revoke all seats of ${name}`}>
+          html`<button onClick=${() => confirmChange("revoke", filter)} aria-label=${`Revoke all seats of ${name}`}>
             Revoke all
           </button>`
         }
       </p>`
     }
-    ${field === "user" && holds.length > 0 && html`<${ReleasableSeats} user=${name} />`}
+    ${filter.user && holds.length > 0 && html`<${ReleasableSeats} user=${filter.user} holds=${holds} />`}
     ${offline.length > 0 && html`<p>${who} has ${formatRequested(offline)} offline: ${formatSeatsByFeature(offline)}.</p>`}
     ${booked.length > 0 && html`<p>${who} has booked seats for job ${formatList(booked.map((item) => item.id))}.</p>`}
   </div>`;
@@ -78,7 +78,7 @@ export function UserSummary({ field, name, known, atLeast }) {
  * For a user with no activity, offer to check whether a checkout would succeed. `silent` lists
  * unreachable servers, and `unreached` sites.
  */
-export function UnknownUser({ name, silent, unreached = [] }) {
+export function UnknownUser({ name, client, silent, unreached = [] }) {
   const [feature, setFeature] = useState("");
   return html`<div class="person">
     ${
@@ -93,7 +93,7 @@ export function UnknownUser({ name, silent, unreached = [] }) {
         ${[...new Set([...featureNames.value, ...productNames.value])].sort().map((item) => html`<option value=${item}>${item}</option>`)}
       </select>
     </label>
-    ${feature && html`<${AvailabilityCheck} feature=${feature} client=${{ user: name }} seats=${1} />`}
+    ${feature && html`<${AvailabilityCheck} request=${{ feature, count: 1, client }} />`}
   </div>`;
 }
 
@@ -102,15 +102,29 @@ const REUSED = {
   lingering: "A seat is still lingering for this user",
 };
 
-/** Show whether a checkout would be granted now. The reason is omitted if it equals `before`. */
-function AvailabilityCheck({ feature, client: { user, host, app }, seats, before }) {
-  const query = new URLSearchParams({ count: seats, ...(user && { user }), ...(host && { host }), ...(app && { app }) });
-  const path = `v1/features/${encodeURIComponent(feature)}/check?${query}`;
-  const resource = useResource(
-    path,
+/** Poll the server's dry run of a denied or waiting request, which `licraft why` shows too. */
+function useCheck(request, enabled = true) {
+  const { feature, count } = requested(request);
+  const { user, host, app, project, display } = request.client;
+  const given = { count, version: request.version, options: request.options?.join("\n"), user, host, app, project, display };
+  const query = new URLSearchParams(Object.entries(given).filter(([, value]) => value));
+  return useResource(
+    enabled && `v1/features/${encodeURIComponent(feature)}/check?${query}`,
     (event) => isAbout(event, feature) || featuresPayingFor(feature).includes(event.feature) || event.kind === "administration",
   );
-  const { granted, reason, detail, summary, place, ahead, reuses, paid, warning, say = "" } = resource.result ?? {};
+}
+
+function WaitingHint({ request }) {
+  const isNarrow = competesForSeats(request) && needsSuffix(request) && !request.site;
+  const { result } = useCheck(request, isNarrow);
+  return html`<${ContactHint} feature=${request.feature} request=${request} check=${isNarrow ? result : competesForSeats(request)} />`;
+}
+
+/** Show whether a request would be granted now. The reason is omitted if it equals `before`. */
+function AvailabilityCheck({ request, before }) {
+  const { feature, count } = requested(request);
+  const resource = useCheck(request);
+  const { granted, reason, detail, summary, cause, help, place, ahead, reuses, paid, warning, say = "" } = resource.result ?? {};
   if (!resource.result || resource.error) {
     return html`<${LoadStatus} resource=${{ error: resource.error }} what="the current availability" /> <${ContactHint} feature=${feature} />`;
   }
@@ -123,9 +137,10 @@ function AvailabilityCheck({ feature, client: { user, host, app }, seats, before
   const full = reason === "no_seats";
   return html`<p class="now">
     ${why === before ? "This still applies." : `${before ? `Now: ${why}` : `Not available. ${reasonSentence(denial)}`}.`}
+    ${!place && (full || cause === "over_price_table") && help && ` What would help: ${formatQuotesIn(help)}.`}
     ${full && place > 0 && ` A new request would be ${ordinal(place)} in the queue${seatPositionSuffix({ place, ahead })}.`}
-    ${full && place > 0 && html` <${QueueWait} feature=${paid?.feature ?? feature} place=${place - 1} more=${paid?.count ?? seats} />`}${" "}
-    ${!NAMES_CONTACT.test(say) && html`<${ContactHint} feature=${paid?.feature ?? feature} user=${user} full=${full} />`}
+    ${full && place > 0 && html` <${QueueWait} feature=${paid?.feature ?? feature} place=${place - 1} more=${paid?.count ?? count} />`}${" "}
+    ${!NAMES_CONTACT.test(say) && html`<${ContactHint} feature=${paid?.feature ?? feature} request=${request} check=${full && place > 0 && resource.result} />`}
   </p>`;
 }
 
@@ -140,10 +155,27 @@ function WaitEstimate({ feature, queue, seats }) {
   return html`<span aria-live="off">${brief && `${brief}. `}${note}</span>`;
 }
 
-/** Suggest whom to contact about a feature: its holders if it is `full`, and the configured contact. */
-function ContactHint({ feature, user, full = false }) {
+/** Suggest whom to contact about a feature: the configured contact, and after a `check` that found too few seats, holders. */
+function ContactHint({ feature, request, check }) {
   const contact = contactOf(feature);
-  const holders = html`<a href=${viewUrl({ feature })} data-part=".holders" onClick=${() => setLikelyRequester(user)}>a colleague who has a seat</a>`;
-  if (!contact) return full ? html`Ask ${holders}.` : "Contact your license administrator.";
-  return html`${full ? html`Ask ${holders}, or contact ` : "Contact "}<${LinkedText} text=${contact} />.`;
+  const holders = check && suggestHolders(feature, request, check);
+  if (!contact) return holders ? html`Ask ${holders}.` : "Contact your license administrator.";
+  return html`${holders ? html`Ask ${holders}, or contact ` : "Contact "}<${LinkedText} text=${contact} />.`;
+}
+
+/** For a request that needs particular seats, name only the holders whose seats would help. */
+function suggestHolders(feature, request, { holders, sites }) {
+  const remember = () => setLikelyRequester(request.client.user);
+  if (!needsSuffix(request) || !holders || (sites && !holders.length)) {
+    return html`<a href=${viewUrl({ feature })} data-part=".holders" onClick=${remember}>a colleague who has a seat${needsSuffix(request)}</a>`;
+  }
+  const ask = (item) => {
+    remember();
+    openReleaseRequestDialog(item);
+  };
+  const buttons = holders.slice(0, MAX_ITEMS).map((item, at) => {
+    const who = item.client.user || "unnamed";
+    return html`${at > 0 && " or "}<button aria-label=${`Ask ${who} to release the seat`} onClick=${() => ask(item)}>${who}</button>`;
+  });
+  return buttons.length > 0 && buttons;
 }

@@ -254,7 +254,9 @@ RISKS = {
         ),
     ],
     "report usage": [READS],
-    "revoke": [Refuses("end checkouts that are not named by ID", "--yes", ENDING)],
+    "revoke": [
+        Refuses("end checkouts that are not named by ID, or that users share", "--yes", ENDING)
+    ],
     "run": [Safe("runs a server, which installs a newer `license_file`")],
     "seats add": [Safe("returns retired seats")],
     "seats borrowing": [Safe("changes the named limits")],

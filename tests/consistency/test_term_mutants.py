@@ -121,7 +121,7 @@ RULE_MUTANTS = [
     ),
     Mutant(
         "write-offs are always allowed",
-        {(pool_held_seats, "_forbids_write_off"): lambda state, id: False},
+        {(pool_held_seats, "forbids_write_off"): lambda state, id: False},
         first_seed=1063,
     ),
     Mutant(

@@ -189,7 +189,8 @@ def test_control_and_bidi_characters_in_names_are_replaced(open_ui, pool):
         "\ufffdann\ufffd on ws\ufffd9\u241b checked out 1 seat"
     )
     held.get_by_role("button", name="Revoke the checkout of \ufffdann\ufffd").click()
-    expect(page.get_by_role("dialog")).to_contain_text("exe.cad on ws\ufffd9")
+    expect(page.get_by_role("dialog")).to_contain_text("@ws\ufffd9")
+    expect(page.get_by_role("dialog")).to_contain_text("exe.cad")
     assert re.search("[\u202a-\u202e\u2066-\u2069\x1b]", page.content()) is None
     page.get_by_role("button", name="Cancel").click()
     pool.checkin("beta", taken["token"])
@@ -235,10 +236,11 @@ def test_an_administrator_revokes_a_checkout(open_ui, pool):
     assert users == ["eve"]
 
 
-@pytest.mark.browser_errors("403 DELETE /v1/authorizations/.*")
+@pytest.mark.browser_errors("403 POST /v1/changes/revoke")
 def test_a_change_without_the_admin_token_shows_the_servers_error(open_ui, pool):
     page = open_ui("#/feature/sim", at="beta")
     page.get_by_role("button", name="Revoke the checkout of eve").click()
+    expect(page.get_by_role("dialog")).to_contain_text("eve@lap7")
     page.evaluate("token => sessionStorage.setItem('licraft-token', token)", pool.client)
     page.get_by_role("dialog").get_by_role("button", name="Revoke").click()
     expect(page.get_by_role("alert")).to_contain_text("needs the admin token")

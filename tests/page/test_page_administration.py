@@ -88,7 +88,7 @@ def test_the_search_box_accepts_filters(open_ui):
     field.fill("is:unused x")
     expect(features).to_have_text(["x%2Fy ?&#"])
     field.fill("host:WS1")
-    expect(page.locator(".person")).to_have_text(re.compile("^ws1 has 4 seats: 4 of cad."))
+    expect(page.locator(".person")).to_have_text(re.compile("^WS1 has 4 seats: 4 of cad."))
     field.fill("user:an")
     expect(page.locator(".found")).to_contain_text("recent denials for user “an”")
     expect(page.locator(".found td")).to_have_count(0)

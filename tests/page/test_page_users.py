@@ -202,7 +202,7 @@ def test_a_release_request_is_shown_to_the_holder(open_ui, pool):
     assert len(pool.holders("alpha", "?user=bob")) == 1
 
 
-@pytest.mark.browser_errors("403 POST /v1/releases")
+@pytest.mark.browser_errors("403 POST /v1/releases/.*")
 def test_a_user_releases_their_own_seat_where_the_policy_allows_it(open_ui, pool):
     install_policy(pool, "- self_release: cad\n  for: bob\n")
     page = open_ui("#/?find=bob", token=pool.client)
@@ -212,7 +212,7 @@ def test_a_user_releases_their_own_seat_where_the_policy_allows_it(open_ui, pool
     expect(page.get_by_role("dialog")).to_contain_text("belongs to bob, not yuri")
     page.get_by_label("Your user name").fill("bob")
     click_buttons(page, "Release")
-    expect(page.locator(".done")).to_contain_text("once the application has been notified")
+    expect(page.locator(".done")).to_contain_text("The seat is free after the next heartbeat")
     assert "user bob (self-release)" in str(pool.get("beta", "/v1/audit"))
 
 
@@ -267,22 +267,25 @@ def test_the_print_layout_has_bars_and_no_buttons(open_ui):
 # -- administration -----------------------------------------------------------------------
 
 
-@pytest.mark.browser_errors("404 DELETE /v1/authorizations/.*")
+@pytest.mark.browser_errors("412 POST /v1/changes/revoke")
 def test_all_seats_of_a_host_are_revoked_in_one_step(open_ui, pool):
     for at, host in enumerate(["ws5", "ws5", "ws5", "ws55"]):
         client = {"user": f"max{at}", "host": host}
         pool.grant(pool.names[at % 3], "sim", client=client)
     page = open_ui()
     search_for(page, "ws5")
-    click_buttons(page, "Revoke all seats of ws5", "Revoke 3 seats")
-    expect(page.locator(".done")).to_contain_text("Revoked 3 seats from ws5: 3 of sim.")
+    click_buttons(page, "Revoke all seats of ws5", "Revoke")
+    expect(page.locator(".done")).to_contain_text("Revoked 3 of 3 checkouts.")
     (left,) = pool.holders("alpha", "?search=ws5")
     assert left["client"]["host"] == "ws55"
 
     click_buttons(page, "Revoke the checkout of max3")
+    expect(page.get_by_role("dialog")).to_contain_text("max3@ws55")
     assert pool.ask("alpha", "DELETE", f"/v1/authorizations/{left['id']}").status == 204
     click_buttons(page, "Revoke")
-    expect(page.locator(".done")).to_contain_text("The checkout of max3 had already ended.")
+    expect(page.get_by_role("alert")).to_contain_text("this checkout has ended")
+    expect(page.locator("dialog button")).to_have_text(["Cancel"])
+    click_buttons(page, "Cancel")
 
 
 @pytest.mark.browser_errors("400 POST /v1/policy/preview")
@@ -559,4 +562,4 @@ def test_the_overview_counts_unresponsive_hosts_and_links_to_their_seats(open_ui
     page.get_by_role("link", name="Unresponsive hosts: 1").click()
     expect(page.get_by_role("row").last).to_contain_text("no heartbeat for 8 min, expires in ")
     click_buttons(page, "Revoke all seats of ws1")
-    expect(page.get_by_role("dialog")).to_contain_text("Revoke 4 seats")
+    expect(page.get_by_role("dialog")).to_contain_text("This revokes 4 seats of cad.")

@@ -8,7 +8,7 @@ from msgspec import UNSET, Meta
 
 from licraft.api.access import AccessLevel
 from licraft.api.http.list_encoding import encode_rows
-from licraft.api.route_declaration import Parameter, Route, RouteWithBody
+from licraft.api.route_declaration import IF_MATCH, Parameter, Route, RouteWithBody
 from licraft.api.routes.common import (
     HOST_FILTER,
     NOT_COMMITTED,
@@ -241,6 +241,9 @@ ROUTES: tuple[Route, ...] = (
             409: (DenialCode.INVALID_REQUEST,),
             **NOT_COMMITTED,
         },
-        parameters=(Parameter("id", "path", _CheckoutId, "The checkout's id", "alpha-1-42"),),
+        parameters=(
+            Parameter("id", "path", _CheckoutId, "The checkout's id", "alpha-1-42"),
+            IF_MATCH,
+        ),
     ),
 )

@@ -6,7 +6,7 @@ The user is named in the body, because a client may have claimed a name that can
 from typing import Any
 
 from licraft.api.access import AccessLevel
-from licraft.api.route_declaration import Route, RouteWithBody
+from licraft.api.route_declaration import IF_MATCH, Route, RouteWithBody
 from licraft.api.routes.common import FEATURE, INDEX, NOT_COMMITTED, wrap_with_log_index_wait
 from licraft.core.command_outcomes import DenialCode
 from licraft.errors import TextError
@@ -80,7 +80,7 @@ ROUTES: tuple[Route, ...] = (
             409: (DenialCode.INVALID_REQUEST,),
             **NOT_COMMITTED,
         },
-        parameters=(FEATURE,),
+        parameters=(FEATURE, IF_MATCH),
     ),
     RouteWithBody(
         name="parse_user_list",

@@ -6,7 +6,7 @@ from typing import Any
 
 from licraft.api.access import AccessLevel
 from licraft.api.http.list_encoding import encode_rows
-from licraft.api.route_declaration import Parameter, Route, RouteWithBody
+from licraft.api.route_declaration import IF_MATCH, Parameter, Route, RouteWithBody
 from licraft.api.routes.common import (
     HOST_FILTER,
     NOT_COMMITTED,
@@ -126,7 +126,7 @@ ROUTES: tuple[Route, ...] = (
         ),
         responses={204: None},
         problems={403: (DenialCode.NOT_LICENSED,), 404: (DenialCode.NOT_FOUND,), **NOT_COMMITTED},
-        parameters=(_ID,),
+        parameters=(_ID, IF_MATCH),
     ),
 )
 

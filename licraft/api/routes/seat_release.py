@@ -4,13 +4,14 @@ from collections.abc import Awaitable, Mapping
 from typing import Any
 
 from licraft.api.access import AccessLevel
-from licraft.api.route_declaration import Parameter, Route, RouteWithBody
+from licraft.api.route_declaration import IF_MATCH, Parameter, Route, RouteWithBody
 from licraft.api.routes.common import SITES, includes_sites, is_guest
 from licraft.core.command_outcomes import DenialCode
 from licraft.schema.fields import Name
 from licraft.schema.release_own_seats import OwnSeat, OwnSeatList, ReleaseRequest
 from licraft.schema.release_requests import Ask, AskList, AskRequest
 from licraft.server.admin.company import is_at_site
+from licraft.server.consensus.preconditions import parse_if_match
 from licraft.server.license_server import LicenseServer
 
 
@@ -74,7 +75,10 @@ ROUTES: tuple[Route, ...] = (
         details="The request is idempotent. The seats become free when the holder has been "
         "notified or its `ttl` has expired. The `cause` of a 403 is no_rule or "
         "other_user, and that of a 409 is shared, `booked`, `offline` or too_many.",
-        handler=lambda server, body, _: server.admin.self_release.release(body),
+        handler=lambda server, body, parameters: server.admin.self_release.release(
+            body, parse_if_match(server.state, parameters.get(IF_MATCH.name, "*")).digest
+        ),
+        parameters=(IF_MATCH,),
         request=ReleaseRequest,
         responses={202: OwnSeat},
         problems={

@@ -132,7 +132,7 @@ ROUTES: tuple[Route, ...] = (
         ),
         responses={200: ServerAnswer},
         problems=_MEMBERSHIP_ERRORS,
-        parameters=(_SERVER,),
+        parameters=(_SERVER, IF_MATCH),
     ),
     Route(
         name="undrain_server",

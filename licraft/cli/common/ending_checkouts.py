@@ -1,9 +1,7 @@
 """Names the checkouts that a command is about to end."""
 
-from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
-from licraft.cli.common.checkout_filters import CheckoutFilter
 from licraft.cli.common.terminal.output import print_message
 from licraft.errors import Denied, InvalidRequest, PoolUnavailable
 from licraft.schema.holder_names import name_holders
@@ -15,12 +13,9 @@ if TYPE_CHECKING:
     from licraft.client import Client
     from licraft.schema.checkouts import AuthorizationView
 
-_ALL_CHECKOUTS = CheckoutFilter(None, None, None)
-
 
 def announce_ending(
     client: Client,
-    filters: Iterable[CheckoutFilter] = (_ALL_CHECKOUTS,),
     *,
     select: Callable[[AuthorizationView], bool] = lambda _: True,
     site: str | None = None,
@@ -28,21 +23,19 @@ def announce_ending(
 ) -> bool:
     """Print the selected checkouts by feature. Return False if there are certainly none."""
     try:
-        lists = [each.fetch(client, site) for each in filters]
+        listing = client.authorizations(server=site, sites=True)
     except (Denied, InvalidRequest, PoolUnavailable) as error:
         print_message(f"the affected checkouts cannot be listed: {error}")
         return True
-    found = {c.id: c for listing in lists for c in listing.authorizations if select(c)}
+    found = [each for each in listing.authorizations if select(each)]
     by_feature: dict[str, list[AuthorizationView]] = {}
-    for checkout in found.values():
+    for checkout in found:
         by_feature.setdefault((checkout.product or checkout).feature, []).append(checkout)
     for feature, some in sorted(by_feature.items()):
         print_message(
             f"{feature}: {format_count(len(some), 'checkout')} {fate}: {name_holders(some)}"
         )
-    is_partial = any(
-        each.truncated or each.unreached or None in each.as_of.values() for each in lists
-    )
+    is_partial = bool(listing.truncated or listing.unreached or None in listing.as_of.values())
     if is_partial:
         print_message("the list of affected checkouts may be incomplete")
     return bool(found) or is_partial

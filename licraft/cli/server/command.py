@@ -23,6 +23,7 @@ from licraft.cli.common.parameters.options import (
     with_pool_options,
 )
 from licraft.cli.common.parameters.param_types import DurationParam
+from licraft.cli.common.previews import fetch_preview
 from licraft.cli.common.terminal.confirmation import require_confirmation, yes_option
 from licraft.cli.common.terminal.errors import DENIED, CommandError
 from licraft.cli.common.terminal.output import print_json, print_message, sanitize_for_terminal
@@ -279,7 +280,8 @@ def drain(pool_options: PoolOptions, name: str, wait: bool, timeout_s: float | N
 
     The server stops granting new seats. Its unused seats return to the pool immediately, and its
     clients move to other servers without losing their seats. Once it is empty, you can stop the
-    server. It stays drained, even after a restart, until you run `licraft server undrain`.
+    server. It stays drained, even after a restart, until you run `licraft server undrain`. The
+    command warns if no other server grants seats.
 
     If the server still has seats when the wait ends, the command lists their holders and exits with
     status 1.
@@ -290,7 +292,11 @@ def drain(pool_options: PoolOptions, name: str, wait: bool, timeout_s: float | N
     licraft server drain beta --timeout 120
     """
     with pool_options.create_client() as client:
-        answer = client.drain_server(name)
+        preview = fetch_preview(client, "drain", name)
+        with client.unless_changed(preview.etag):
+            answer = client.drain_server(name)
+        if preview.warning:
+            print_message(preview.warning)
         if not wait:
             pool_options.print_result(answer, f"{name} is {answer.state}")
             return

@@ -29,14 +29,15 @@ class ConditionalChanges:
     """The method that `Client` and `AsyncClient` share for conditional changes."""
 
     @contextmanager
-    def unless_changed(self) -> Iterator[None]:
+    def unless_changed(self, etag: str = "") -> Iterator[None]:
         """Base the changes in a `with` block on the first thing that the block reads or previews.
 
         If anyone has changed the same subject since, such as the policy or the license, a change
         does nothing and raises `Denied` with the code `precondition_failed`. The message says who
-        changed what. Use a block for one pool, and for one change of each subject.
+        changed what. Use a block for one pool, and for one change of each subject. Pass `etag`
+        to base the changes on an earlier preview instead.
         """
-        token = BASIS.set(Basis())
+        token = BASIS.set(Basis(etag))
         try:
             yield
         finally:

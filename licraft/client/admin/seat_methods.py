@@ -19,6 +19,7 @@ from licraft.client.admin.base import (
 from licraft.client.typing_compat import (
     OfflineView,
 )
+from licraft.schema.changes import ChangePreview
 from licraft.schema.checkouts import AuthorizationList
 from licraft.schema.features import (
     AllocationsRequest,
@@ -82,6 +83,27 @@ class AsyncSeatMethods(AsyncMethodsBase):
             "/v1/queue", feature=feature, id=id, limit=maximum, sites="true" if sites else None
         )
         return await self._send_request("GET", path, QueueList)
+
+    async def preview_change(
+        self,
+        action: str,
+        id: str | None = None,
+        *,
+        feature: str | None = None,
+        user: str | None = None,
+        host: str | None = None,
+    ) -> ChangePreview:
+        """Say what a change would do, or why it is refused. Nothing is changed.
+
+        `action` is "revoke", "release", "end-booking", "write-off", "move-to-front", "remove-user"
+        (with `feature`), "drain", "undrain", "restart" or "stop", and `id` names its subject.
+        Instead of one checkout, "revoke" can select by `user`, `host` and `feature`.
+        """
+        path = with_query(
+            build_path("changes", action), id=id, feature=feature, user=user, host=host
+        )
+        path = build_path("releases", id) if action == "release" and id else path
+        return await self._send_request("GET", path, ChangePreview)
 
     async def serve_first(self, id: str) -> None:
         """Move a waiting client to the front of the queue for as long as it keeps waiting.
@@ -199,6 +221,7 @@ class SeatMethods(MethodsBase):
 
     authorizations = make_blocking(AsyncSeatMethods.authorizations)
     queue = make_blocking(AsyncSeatMethods.queue)
+    preview_change = make_blocking(AsyncSeatMethods.preview_change)
     serve_first = make_blocking(AsyncSeatMethods.serve_first)
     remove = make_blocking(AsyncSeatMethods.remove)
     ask = make_blocking(AsyncSeatMethods.ask)

@@ -477,6 +477,10 @@ class PoolState:
                 return id
         return ""
 
+    def list_granting_servers(self, besides: str = "") -> list[str]:
+        """Return the names of the servers that may grant seats."""
+        return [name for name, each in self.servers.items() if each.may_grant and name != besides]
+
     def reclaimable_servers(self) -> list[str]:
         """Return the names of the servers whose seats peers may take, in the order of joining."""
         return [server.name for server in self.servers.values() if server.has_reclaimable_seats]

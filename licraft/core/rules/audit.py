@@ -39,7 +39,7 @@ from licraft.core.pool.policy import PolicyFile
 from licraft.core.pool.revisions import Revision, Revisions
 from licraft.core.pool.state import PoolState
 from licraft.core.rules.pool_clock import MAX_TIMESTAMP_S
-from licraft.core.rules.preconditions import find_conflict, read_subjects
+from licraft.core.rules.preconditions import find_conflict, matches_digest, read_subjects
 from licraft.core.rules.registry import RULES, rule_for
 
 MAX_TEXT = 400
@@ -58,7 +58,10 @@ def apply_and_audit(state: PoolState, command: Audited, events: list[Event]) -> 
     """Apply an administrator's command if its precondition holds, and record its effect."""
     subjects = read_subjects(state, command.command)
     before = _describe_affected_state(state, command.command)
-    if command.seen is not None and find_conflict(state, command.command, command.seen):
+    is_outdated = command.digest and not matches_digest(state, command.command, command.digest)
+    if is_outdated or (
+        command.seen is not None and find_conflict(state, command.command, command.seen)
+    ):
         outcome = refused_outcome(DenialCode.PRECONDITION_FAILED)
     else:
         outcome = RULES[type(command.command)](state, command.command, events)

@@ -115,11 +115,16 @@ def remove_user(state: PoolState, command: RemoveUser, events: list[Event]) -> C
     if not user.first_used_s:
         del names.users[name]
     elif not user.is_removed:
-        free_at_s = max(user.reassign_at_s, state.time_s + _longest_hold_s(state))
+        free_at_s = free_time_after_removal_s(state, user)
         names.users[name] = replace(user, free_at_s=free_at_s, is_suspended=False)
         state.named_users_due_s = min(state.named_users_due_s or free_at_s, free_at_s)
     _redistribute_places(state, command.feature)
     return DONE
+
+
+def free_time_after_removal_s(state: PoolState, user: NamedUser) -> int:
+    """Return when the place of a user who has used it would be free after a removal now."""
+    return user.free_at_s or max(user.reassign_at_s, state.time_s + _longest_hold_s(state))
 
 
 def _redistribute_places(state: PoolState, feature: str) -> None:

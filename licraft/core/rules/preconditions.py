@@ -4,6 +4,8 @@ To make another command conditional, give it a subject in `read_subjects`. The s
 replicated state, so they must never change. Their values are only compared and shown.
 """
 
+import hashlib
+import json
 from collections.abc import Mapping
 from dataclasses import asdict, dataclass
 
@@ -12,10 +14,14 @@ from licraft.core.log.commands import (
     AddAllocations,
     AddSite,
     Command,
+    Drain,
+    EndBooking,
+    EndOfflineCheckout,
     InstallLicense,
     InstallPolicy,
     RemoveAdministrator,
     RemoveSite,
+    RemoveUser,
     RestorePool,
     RevokeSite,
     SetBorrowing,
@@ -81,7 +87,46 @@ def read_subjects(state: PoolState, command: Command) -> dict[str, str]:
             }
         case AddSite() | SetSiteLimits() | RevokeSite() | WriteOffSite() | RemoveSite():
             return _read_site(state, command)
+        case Drain(server=name) if name in state.servers:
+            return {
+                f"the server {name}": "drained" if state.servers[name].drained else "in service"
+            }
     return {}
+
+
+def digest_facts(facts: object) -> str:
+    """Return a short digest of plain values, which is the same on every server."""
+    return hashlib.sha256(json.dumps(facts).encode()).hexdigest()[:16]
+
+
+def digest_subjects(state: PoolState, command: Command) -> str:
+    """Return a digest of what a command's preview relies on, or "" if it has no such preview.
+
+    Clients and failures change these facts too, so revisions cannot track them.
+    """
+    match command:
+        case Drain(server=name):
+            is_drained = name in state.servers and state.servers[name].drained
+            is_last = command.on and not state.list_granting_servers(besides=name)
+            return digest_facts((name, is_drained, is_last))
+        case EndBooking(job=job):
+            booking = state.bookings.get(job)
+            return digest_facts(
+                booking and (job, sorted(booking.features.items()), booking.index, booking.from_s)
+            )
+        case EndOfflineCheckout(id=id):
+            held = state.pool_held.get(id)
+            return digest_facts(held and (id, held.since_s, held.until_s, held.written_off))
+        case RemoveUser(feature=feature, user=name):
+            listed = state.named_users.get(feature)
+            user = listed and listed.users.get(name)
+            return digest_facts(user and (feature, name, user.is_removed, user.first_used_s))
+    return ""
+
+
+def matches_digest(state: PoolState, command: Command, digest: str) -> bool:
+    """Return whether what a command relies on is as it was when its preview had `digest`."""
+    return digest_subjects(state, command) in ("", digest)
 
 
 def _read_settings(state: PoolState, command: SetPool) -> dict[str, str]:

@@ -25,7 +25,7 @@ from licraft.server.admin.views.company_lists import SITE_SEPARATOR
 from licraft.server.admin.views.pool_views import PoolViews
 from licraft.server.admin.views.site_views import unknown_site_error
 from licraft.server.checkout.eligibility.policy_evaluator import CLIENT_ADDRESS
-from licraft.server.consensus.admin_identity import REQUESTER, AdminRequester
+from licraft.server.consensus.admin_identity import REQUESTER, AdminRequester, get_precondition
 from licraft.server.context import ServerContext
 from licraft.server.sites.operations import (
     AskHolder,
@@ -231,7 +231,9 @@ class CompanyHandlers:
         if isinstance(outcome := await self.changes.commit(RecordRevocation(id, holder)), Problem):
             return outcome
         requester = REQUESTER.get() or AdminRequester("an administrator", "")
-        operation = RevokeCheckout(checkout, requester.who, requester.where)
+        operation = RevokeCheckout(
+            checkout, requester.who, requester.where, get_precondition().digest or UNSET
+        )
         return await self._call_site(site, operation, type(None))
 
     async def _call_site[T](self, site: str, operation: Operation, kind: type[T]) -> T | Problem:
@@ -270,6 +272,8 @@ def _restate_error(site: str, error: Problem) -> Problem:
     detail = f"at the site {site}: {to_safe_line(error.detail[:_MAX_TEXT_CHARS])}"
     if error.code == DenialCode.NOT_FOUND:
         return Problem(404, DenialCode.NOT_FOUND, detail)
+    if error.code == DenialCode.PRECONDITION_FAILED:
+        return Problem(412, DenialCode.PRECONDITION_FAILED, detail)
     if error.code == DenialCode.OUTCOME_UNKNOWN:
         return Problem(503, DenialCode.OUTCOME_UNKNOWN, detail)
     return Problem(409, DenialCode.INVALID_REQUEST, detail, retry_after=error.retry_after)

@@ -15,7 +15,7 @@ from licraft.server.admin.changes.release_requests import ReleaseRequests
 from licraft.server.admin.queue.pool_queue import PoolQueue
 from licraft.server.admin.views.pool_views import PoolViews
 from licraft.server.checkout.eligibility.policy_evaluator import CLIENT_ADDRESS
-from licraft.server.consensus.admin_identity import REQUESTER, AdminRequester
+from licraft.server.consensus.admin_identity import REQUESTER, AdminRequester, Precondition
 from licraft.server.context import ServerContext
 from licraft.server.sites.messages import ResultAnswer, ResultRequest, SiteCall
 from licraft.server.sites.operations import (
@@ -91,8 +91,9 @@ class ParentCallHandler:
             case AskHolder(request, address):
                 CLIENT_ADDRESS.set(f"{address} at the parent")
                 return await self.release_requests.create(request)
-            case RevokeCheckout(checkout, who, address):
-                REQUESTER.set(AdminRequester(f"{who} at the parent pool", address))
+            case RevokeCheckout(checkout, who, address, digest):
+                precondition = Precondition(digest=digest or "")
+                REQUESTER.set(AdminRequester(f"{who} at the parent pool", address, precondition))
                 return await self.changes.revoke_checkout(checkout)
 
     async def _list_holders(self, query: ListHolders, limit: int) -> AuthorizationList | Problem:
@@ -105,6 +106,7 @@ class ParentCallHandler:
             query.silent_s,
             query.from_s,
             query.host or "",
+            query.id or "",
         )
         for row in found.authorizations if isinstance(found, AuthorizationList) else ():
             row.ttl = self.context.state.ttl_s

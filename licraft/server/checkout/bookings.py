@@ -55,6 +55,7 @@ from licraft.server.checkout.multi_feature import MultiFeatureHandler
 from licraft.server.checkout.quotas.quota_claimer import RECOUNT_TIMEOUT_S
 from licraft.server.checkout.quotas.quota_denials import explain_refused_period
 from licraft.server.consensus.admin_identity import wrap_with_requester
+from licraft.server.consensus.preconditions import check_outcome
 from licraft.server.context import ServerContext
 from licraft.server.events.stream import EventStream
 from licraft.server.seats.grants import GrantManager
@@ -462,9 +463,12 @@ class BookingManager:
     async def end(self, job: str) -> Problem | None:
         """End a job's booking and free its seats. Idempotent; return None on success."""
         # Always commit, because this server may not have applied the booking yet.
-        command = wrap_with_requester(EndBooking(job, HoldEndReason.RETURNED))
-        outcome = await self._committer.commit(job, command)
-        return outcome if isinstance(outcome, Problem) else None
+        command = EndBooking(job, HoldEndReason.RETURNED)
+        earlier_records = self._state.audit.count
+        outcome = await self._committer.commit(job, wrap_with_requester(command))
+        if isinstance(outcome, Problem):
+            return outcome
+        return check_outcome(self._state, command, outcome, earlier_records)
 
     # -- starting planned bookings ------------------------------------------------------------
 

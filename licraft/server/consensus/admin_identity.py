@@ -21,6 +21,8 @@ class Precondition:
     """Whether the request has an entity tag that this pool has not issued."""
     committed: int | None = None
     """The audit record of the latest command that the request has committed."""
+    digest: str = ""
+    """What the tag of a preview says about its subject, which clients can change too."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,6 +40,12 @@ class AdminRequester:
 REQUESTER: ContextVar[AdminRequester | None] = ContextVar("licraft_requester", default=None)
 
 
+def get_precondition() -> Precondition:
+    """Return the precondition of the request that is being handled, which may be empty."""
+    requester = REQUESTER.get()
+    return (requester and requester.precondition) or Precondition()
+
+
 def wrap_with_requester(command: Command) -> Command:
     """Wrap a Raft command in `Audited`, naming the administrator who requested it.
 
@@ -46,5 +54,5 @@ def wrap_with_requester(command: Command) -> Command:
     requester = REQUESTER.get()
     if requester is None:
         return command
-    seen = requester.precondition.seen if requester.precondition else None
-    return Audited(requester.who, requester.where, command, seen)
+    precondition = get_precondition()
+    return Audited(requester.who, requester.where, command, precondition.seen, precondition.digest)

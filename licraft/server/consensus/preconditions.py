@@ -12,27 +12,29 @@ import re
 from licraft.core.command_outcomes import CommandEffect, CommandOutcome, DenialCode
 from licraft.core.log.commands import Command
 from licraft.core.pool.state import PoolState
-from licraft.core.rules.preconditions import Conflict, find_conflict, read_subjects
+from licraft.core.rules.preconditions import Conflict, find_conflict, matches_digest, read_subjects
 from licraft.schema.audit import describe_actor
 from licraft.schema.problems import Problem
-from licraft.server.consensus.admin_identity import REQUESTER, Precondition
+from licraft.server.consensus.admin_identity import REQUESTER, Precondition, get_precondition
 
 
-def format_etag(state: PoolState, number: int) -> str:
-    """Return the entity tag of the pool's state as of the audit record `number`."""
-    return f'"{_instance_id(state)}-{number}"'
+def format_etag(state: PoolState, number: int, digest: str = "") -> str:
+    """Return the entity tag of the state as of the audit record `number`, and of a preview."""
+    return f'"{_instance_id(state)}-{number}{digest and f".{digest}"}"'
 
 
 def parse_if_match(state: PoolState, header: str) -> Precondition:
     """Parse an `If-Match` header. Proxies that compress responses add `W/` or a suffix to tags."""
     numbers = re.findall(rf"{_instance_id(state)}-([0-9]{{1,15}})", header)
     is_foreign = not numbers and header.strip() != "*"
-    return Precondition(max(map(int, numbers), default=None), is_foreign)
+    found = re.search(r"-[0-9]+\.([0-9a-f]{16})", header)
+    seen = max(map(int, numbers), default=None)
+    return Precondition(seen, is_foreign, digest=found[1] if found else "")
 
 
 def check_precondition(state: PoolState, *commands: Command) -> Problem | None:
     """Return the 412 response if the current request has a precondition that `commands` fail."""
-    precondition = _get_precondition()
+    precondition = get_precondition()
     if precondition.committed is not None:
         return None  # Without revisions, a request would conflict with its own earlier commands.
     return _explain_conflict(state, precondition, commands)
@@ -45,7 +47,7 @@ def check_outcome(
 
     `earlier_records` is the length of the audit log before the command was proposed.
     """
-    precondition = _get_precondition()
+    precondition = get_precondition()
     if outcome.code == DenialCode.PRECONDITION_FAILED:
         return _explain_conflict(state, precondition, (command,)) or _refuse("the pool has changed")
     if outcome.effect is not CommandEffect.DONE:
@@ -60,9 +62,15 @@ def check_outcome(
     return None
 
 
-def _get_precondition() -> Precondition:
-    requester = REQUESTER.get()
-    return (requester and requester.precondition) or Precondition()
+def refuse_outdated(state: PoolState, seen: int | None, id: str, reason: str = "") -> Problem:
+    """Return the 412 response if `id` is not as previewed, naming a colleague who changed it."""
+    reason = reason or "its preview is out of date"
+    names_id = re.compile(rf"\b(id|job|user|server)={re.escape(id)}( |$)")
+    for record in reversed(state.audit.records_after(seen) if seen is not None else ()):
+        if record.outcome == "done" and names_id.search(record.what):
+            who = describe_actor(record.who)
+            return _refuse(f"{reason} ({who} changed it at {record.time})")
+    return _refuse(reason)
 
 
 def _instance_id(state: PoolState) -> str:
@@ -73,12 +81,17 @@ def _explain_conflict(
     state: PoolState, precondition: Precondition, commands: tuple[Command, ...]
 ) -> Problem | None:
     for command in commands:
-        if precondition.is_foreign and read_subjects(state, command):
+        if precondition.is_foreign and (precondition.digest or read_subjects(state, command)):
             return _refuse("it was prepared for another pool, or before this one was restored")
         if precondition.seen is not None and (
             conflict := find_conflict(state, command, precondition.seen)
         ):
             return _refuse(_describe_conflict(conflict, read_subjects(state, command)))
+        if precondition.digest and not matches_digest(state, command, precondition.digest):
+            id = next(
+                filter(None, (getattr(command, n, "") for n in ("id", "job", "user", "server")))
+            )
+            return refuse_outdated(state, precondition.seen, id)
     return None
 
 

@@ -123,6 +123,12 @@ class RevokePeerRequest(msgspec.Struct, tag="strike", array_like=True):
     ids: list[str]
 
 
+class ConditionalRevokeRequest(RevokePeerRequest, tag="strike if"):
+    """A request to revoke a checkout only if it is as a preview showed it."""
+
+    digest: str
+
+
 class EndedCheckoutsReport(msgspec.Struct, tag="over", array_like=True):
     """A message that tells a peer which of the sender's checkouts have ended permanently.
 
@@ -225,5 +231,8 @@ SEARCH_RPC = _declare_ledger_rpc(CheckoutQuery, msgpack_codec(CheckoutQueryResul
 LARGEST_RPC = _declare_ledger_rpc(LargestCheckoutQuery, msgpack_codec(CheckoutQueryResult))
 HOST_RPC = replace(_declare_ledger_rpc(HostQuery, msgpack_codec(CheckoutQueryResult)), since=9)
 REVOKE_RPC = _declare_ledger_rpc(RevokePeerRequest, msgpack_codec(RevokePeerResponse))
+CONDITIONAL_REVOKE_RPC = replace(
+    _declare_ledger_rpc(ConditionalRevokeRequest, msgpack_codec(RevokePeerResponse)), since=9
+)
 TOMBSTONES_RPC = _declare_ledger_rpc(EndedCheckoutsReport, msgpack_codec(RevokePeerResponse))
 UNUSED_RPC = _declare_ledger_rpc(LendableSeatsRequest, msgpack_codec(LendableSeats))

@@ -22,6 +22,7 @@ from licraft.server.events.stream import BUSY
 from licraft.server.seats import ledger_messages
 from licraft.server.seats.grants import GrantManager
 from licraft.server.seats.ledger_messages import (
+    CONDITIONAL_REVOKE_RPC,
     HOST_RPC,
     LARGEST_RPC,
     LIST_LIMIT,
@@ -34,6 +35,7 @@ from licraft.server.seats.ledger_messages import (
     UNUSED_RPC,
     CheckoutQuery,
     CheckoutQueryResult,
+    ConditionalRevokeRequest,
     EndedCheckoutsReport,
     HostQuery,
     LargestCheckoutQuery,
@@ -123,6 +125,7 @@ class LedgerSync:
         peers.register(LARGEST_RPC, lambda _, search: self._query_locally(search))
         peers.register(HOST_RPC, lambda _, search: self._query_locally(search))
         peers.register(REVOKE_RPC, self._handle_revoke_request)
+        peers.register(CONDITIONAL_REVOKE_RPC, self._handle_revoke_request)
         peers.register(TOMBSTONES_RPC, self._add_tombstones)
         peers.register(UNUSED_RPC, lambda _, request: grants.lendable_seats(request.feature))
 
@@ -286,7 +289,9 @@ class LedgerSync:
     async def _handle_revoke_request(
         self, sender: str, request: RevokePeerRequest
     ) -> RevokePeerResponse:
-        revoked = [id for id in request.ids if self._revoker.revoke(id)]
+        digest = request.digest if isinstance(request, ConditionalRevokeRequest) else ""
+        unchanged = (id for id in request.ids if not self._revoker.has_changed(id, digest))
+        revoked = [id for id in unchanged if self._revoker.revoke(id)]
         # The sender gives up earlier, and then reports that the outcome is unknown.
         has_ended = await self._revoker.wait(revoked, 2 * _RPC_TIMEOUT_S)
         return RevokePeerResponse(revoked if has_ended else [])
@@ -416,27 +421,30 @@ class LedgerSync:
         found = (a for listing in listings for a in listing.checkouts if a.id == id)
         return next(found, None)
 
-    async def revoke_on_peer(self, server: str, ids: list[str]) -> list[str]:
-        """Revoke checkouts on a peer and return the revoked ids, or raise `PeerUnreachable`.
-
-        This server rejects their tokens from now on, even if the peer does not respond.
-        """
-        for id in ids:
-            self._grants.tombstones.mark_permanently_ended(id)
+    async def _revoke_on_peer(self, server: str, id: str, digest: str) -> list[str]:
+        peers = self._context.peers
+        if digest and peers.supports(server, CONDITIONAL_REVOKE_RPC):
+            request = ConditionalRevokeRequest([id], digest)
+            return (
+                await peers.call(server, CONDITIONAL_REVOKE_RPC, request, _RPC_TIMEOUT_S)
+            ).revoked
         return (
-            await self._context.peers.call(
-                server, REVOKE_RPC, RevokePeerRequest(ids), _RPC_TIMEOUT_S
-            )
+            await peers.call(server, REVOKE_RPC, RevokePeerRequest([id]), _RPC_TIMEOUT_S)
         ).revoked
 
-    async def revoke_on_any_peer(self, servers: Iterable[str], id: str) -> tuple[bool, list[str]]:
-        """Revoke a checkout on whichever peer has it.
+    async def revoke_on_any_peer(
+        self, servers: Iterable[str], id: str, digest: str = ""
+    ) -> tuple[bool, list[str]]:
+        """Revoke a checkout on whichever peer has it, unless it does not match a given `digest`.
 
-        Return whether it was found, and the unreachable peers.
+        Return whether it was revoked, and the unreachable peers. Without a `digest`, this server
+        rejects its tokens from now on, even if its owner does not respond.
         """
         names = [name for name in servers if name != self._context.name]
+        if names and not digest:
+            self._grants.tombstones.mark_permanently_ended(id)
         answers = await asyncio.gather(
-            *(self.revoke_on_peer(name, [id]) for name in names), return_exceptions=True
+            *(self._revoke_on_peer(name, id, digest) for name in names), return_exceptions=True
         )
         silent = []
         for name, response in zip(names, answers, strict=True):
@@ -444,7 +452,10 @@ class LedgerSync:
                 silent.append(name)
             elif isinstance(response, BaseException):
                 raise response
-        return any(isinstance(reply, list) and reply for reply in answers), silent
+        is_revoked = any(isinstance(reply, list) and reply for reply in answers)
+        if digest and is_revoked:
+            self._grants.tombstones.mark_permanently_ended(id)
+        return is_revoked, silent
 
 
 def rank_by_size(checkout: LedgerCheckout | ReportedCheckout) -> tuple[int, float]:

@@ -15,21 +15,40 @@ from functools import partial
 from licraft.core.command_outcomes import CommandEffect
 from licraft.core.log.commands import FenceCheckout
 from licraft.core.rules.checkout_moves import is_fenced
+from licraft.core.rules.preconditions import digest_facts
 from licraft.core.seats.ledger import LedgerCheckout
 from licraft.errors import ProposalError
+from licraft.schema.checkouts import ClientInfo
 from licraft.schema.events import LINGERING
-from licraft.schema.public_client_ids import public_client_id
+from licraft.schema.public_client_ids import public_client_id, public_client_info
 from licraft.server.context import ServerContext
 from licraft.server.events.stream import EventStream, StoredEvent
 from licraft.server.seats.grants import GrantManager
 from licraft.server.seats.ledger_file import LedgerFile
-from licraft.server.seats.ledger_messages import TOMBSTONES_RPC, EndedCheckoutsReport
+from licraft.server.seats.ledger_messages import (
+    TOMBSTONES_RPC,
+    EndedCheckoutsReport,
+    ReportedCheckout,
+)
 from licraft.server.seats.sharer_rosters import SharerRosters, sharer_key
 from licraft.server.seats.token_fields import TokenFields
 from licraft.server.seats.tombstones import client_tombstone_key
+from licraft.util.clock import format_timestamp
 
 _RPC_TIMEOUT_S = 0.25
 _RETRY_S = 0.25
+CHECKOUT_CHANGED = "the users of this checkout have changed"
+
+
+def digest_checkout(feature: str, granted_at: str, clients: Iterable[ClientInfo]) -> str:
+    """Return a digest of what a preview says about a checkout: which one it is, and who uses it."""
+    return digest_facts((feature, granted_at, sorted({(each.user, each.host) for each in clients})))
+
+
+def digest_reported(checkout: ReportedCheckout) -> str:
+    """Return the `digest_checkout` of a checkout that a server has reported."""
+    clients = map(public_client_info, (checkout.client, *checkout.sharers))
+    return digest_checkout(checkout.feature, format_timestamp(checkout.granted_at_s), clients)
 
 
 class Revoker:
@@ -50,6 +69,14 @@ class Revoker:
         self.pending: dict[str, asyncio.Task[bool]] = {}
         """The revocations that have not freed their seats yet, by checkout ID."""
         events.listeners.append(self._lift_fence_of_reused_id)
+
+    def has_changed(self, id: str, digest: str) -> bool:
+        """Return whether this server has a checkout, but not as a preview's `digest` says."""
+        if not digest or (checkout := self._grants.ledger.get(id)) is None:
+            return False
+        clients = map(public_client_info, self._rosters.list_clients(checkout))
+        granted_at = format_timestamp(checkout.granted_at_s)
+        return digest_checkout(checkout.feature, granted_at, clients) != digest
 
     def revoke(self, id: str) -> bool:
         """Stop renewing a checkout, and start to end it. Return False if it is unknown."""

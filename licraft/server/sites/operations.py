@@ -15,7 +15,8 @@ class ListHolders(Struct, tag=True):
     silent_s: int = 0
     from_s: float = 0.0
     host: str | UnsetType = UNSET
-    """A site that runs 1.2 ignores this."""
+    id: str | UnsetType = UNSET
+    """A site that runs 1.2 ignores this and `host`."""
 
 
 class ListWaiting(Struct, tag=True):
@@ -55,6 +56,8 @@ class RevokeCheckout(Struct, tag=True):
     checkout: str
     who: str
     address: str
+    digest: str | UnsetType = UNSET
+    """The checkout as a preview showed it. A site that runs 1.2 ignores this."""
 
 
 Listing = ListHolders | ListWaiting | ListAsks

@@ -204,6 +204,7 @@ def test_read_only_role_changes_nothing(busy):
         "events",
         "saved",
         "server_log",
+        "preview_change",
     }
     assert found.keys() == looks | {"preview_license", "preview_policy", "ask", "verify_statement"}
     assert (found["me"]["role"], found["me"]["name"]) == ("reads", "rita")

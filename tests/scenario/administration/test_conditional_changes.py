@@ -1,58 +1,14 @@
 """A change with `If-Match` never overwrites a change to the same subject, on whichever server."""
 
 import asyncio
-import json
-from dataclasses import dataclass
 from itertools import combinations
 
 import pytest
+from support.virtual.api_administrator import Administrator
 
-from licraft.api.access import AccessControl, SharedTokens
-from licraft.api.endpoint import Endpoint
-from licraft.api.http.request import Request
-from licraft.api.http.response import Response
-from licraft.api.router import Router
-from licraft.api.routes import ROUTES
-from licraft.api.web_ui import WebUi
 from licraft.core import state_version
 from licraft.core.pool import revisions
 from licraft.testing import InProcessPool
-
-
-@dataclass
-class Reply:
-    status: int
-    etag: str
-    body: dict
-
-
-class Administrator:
-    """A person who sends requests to one server."""
-
-    def __init__(self, pool, server, name):
-        self.name = name
-        access = AccessControl(SharedTokens.from_pair("admin", "client"))
-        self.router = Router([Endpoint(r, pool.server(server), access) for r in ROUTES], WebUi())
-        self.router.enable_relay(pool.server(server).admin.relay)
-
-    async def send(self, call, body="", etag=None) -> Reply:
-        method, path = call.split()
-        headers = {b"authorization": b"Bearer admin", b"licraft-user": self.name.encode()}
-        if etag is not None:
-            headers[b"if-match"] = etag.encode()
-        routed = self.router.route_request(
-            Request(method, path.encode(), headers, keep_alive=True), "::1"
-        )
-        pending = routed.handle((body if isinstance(body, str) else json.dumps(body)).encode())
-        done = pending if isinstance(pending, Response) else await pending
-        tag = dict(done.extra).get(b"etag", b"").decode()
-        return Reply(done.status, tag, json.loads(done.body or "{}"))
-
-    async def look(self) -> str:
-        return (await self.send("GET /v1/administrators")).etag
-
-    async def set_contact(self, text, etag=None) -> Reply:
-        return await self.send("PUT /v1/pool", {"contact": text}, etag)
 
 
 async def staff(pool):

@@ -50,6 +50,8 @@ class Audited(Command):
     command: Command
     seen: int | None = field(default=None, metadata=added_in_version(9))
     """If set, `command` is refused if one of its subjects has changed after this audit record."""
+    digest: str = field(default="", metadata=added_in_version(9))
+    """If set, `command` is refused unless what it relies on still has this digest."""
 
 
 def unwrap_audited(command: Command) -> Command:

@@ -40,6 +40,7 @@ from licraft.core.log.commands import (
 )
 from licraft.core.pool.policy import PolicyFile
 from licraft.core.rules.membership import MAX_PAST_NAMES, MAX_SERVERS
+from licraft.core.rules.pool_held_seats import forbids_write_off
 from licraft.core.seat_distribution import format_distribution, parse_distribution
 from licraft.core.seats.allocation_table import FeatureSeats
 from licraft.core.seats.borrow_types import BorrowingLimits
@@ -84,9 +85,13 @@ from licraft.server.admin.changes.ldap_sync import LdapSynchronizer, NewGroups
 from licraft.server.admin.views.pool_views import PoolViews
 from licraft.server.checkout.eligibility.policy_evaluator import POLICY_RPC, PolicyEvaluator
 from licraft.server.checkout.model.responses import ResponseBuilder
-from licraft.server.consensus.admin_identity import wrap_with_requester
+from licraft.server.consensus.admin_identity import get_precondition, wrap_with_requester
 from licraft.server.consensus.pool_time import PoolTimeEstimator
-from licraft.server.consensus.preconditions import check_outcome, check_precondition
+from licraft.server.consensus.preconditions import (
+    check_outcome,
+    check_precondition,
+    refuse_outdated,
+)
 from licraft.server.context import ServerContext
 from licraft.server.license.ending_checkouts import HolderLister, describe_ending_checkouts
 from licraft.server.license.expiry import format_truncated_list
@@ -95,7 +100,7 @@ from licraft.server.license.preview import PlannedLicense
 from licraft.server.seats.grants import GrantManager
 from licraft.server.seats.ledger_messages import ReportedCheckout
 from licraft.server.seats.ledger_sync import LedgerSync
-from licraft.server.seats.revocations import Revoker
+from licraft.server.seats.revocations import CHECKOUT_CHANGED, Revoker, digest_reported
 from licraft.server.sites.license_notes import announce_license_change
 from licraft.util.clock import format_timestamp
 from licraft.util.plurals import format_count
@@ -436,18 +441,26 @@ class AdminChangeHandlers:
         outcome = await self.commit(Drain(server, on))
         if isinstance(outcome, Problem):
             return outcome
+        if refusal := self.check_drain(server, on=on):
+            return refusal
+        member = self._context.state.servers[server]
+        return ServerAnswer(server, member.state_name, self._context.state.index, member.generation)
+
+    def check_drain(self, server: str, *, on: bool) -> Problem | None:
+        """Explain why a server cannot be drained or undrained, if that is so."""
         member = self._context.state.servers.get(server)
         if member is None:
             return self._unknown_server_error(server)
-        if outcome.effect is CommandEffect.REFUSED:
+        if member.removing:
             detail = f"{server} is being removed from the pool, and cannot be drained or undrained"
-            if member.witness and not member.removing:
-                detail = (
-                    f"{server} is a witness: to let it grant seats, remove `witness` from its "
-                    "configuration and restart it"
-                )
-            return Problem(409, DenialCode.INVALID_REQUEST, detail, field="server")
-        return ServerAnswer(server, member.state_name, self._context.state.index, member.generation)
+        elif member.witness and not on:
+            detail = (
+                f"{server} is a witness: to let it grant seats, remove `witness` from its "
+                "configuration and restart it"
+            )
+        else:
+            return None
+        return Problem(409, DenialCode.INVALID_REQUEST, detail, field="server")
 
     async def add_server(self, request: ServerRequest) -> ServerAnswer | Problem:
         """Add a server to the pool. It becomes a voter once it is running and has caught up with
@@ -521,16 +534,22 @@ class AdminChangeHandlers:
         out.
         """
         known = await self._find_checkout(id)
-        if (refusal := await self.audit_revocation(id, known)) is not None:
+        if refusal := self._check_unchanged(id, known) or await self.audit_revocation(id, known):
             return refusal
+        digest = get_precondition().digest
         # While a checkout moves between servers, there is a moment when no server has it.
         deadline_s = asyncio.get_running_loop().time() + _MOVE_S
-        while not self._revoker.revoke(id):
+        while self._revoker.has_changed(id, digest) or not self._revoker.revoke(id):
             found, silent = await self._ledger_sync.revoke_on_any_peer(
-                self._context.state.servers, id
+                self._context.state.servers, id, digest
             )
             if found:
                 break
+            if digest:
+                if refusal := self._check_unchanged(id, await self._find_checkout(id)):
+                    return refusal
+                if silent:  # As without a digest, the holder of a down server's checkout loses it.
+                    self._grants.tombstones.mark_permanently_ended(id)
             if silent or asyncio.get_running_loop().time() > deadline_s:
                 return _checkout_not_found_error(id, silent)
             await asyncio.sleep(_PAUSE_S)
@@ -538,6 +557,20 @@ class AdminChangeHandlers:
             return None
         detail = f"the revocation of {id} was not committed in time: check again"
         return self._responses.failover_error(DenialCode.OUTCOME_UNKNOWN, detail)
+
+    def _check_unchanged(
+        self, id: str, checkout: LedgerCheckout | ReportedCheckout | None
+    ) -> Problem | None:
+        """Return the 412 response if a checkout is not as the request's preview showed it."""
+        digest = get_precondition().digest
+        is_changed = self._revoker.has_changed(id, digest) or (
+            digest
+            and isinstance(checkout, ReportedCheckout)
+            and digest_reported(checkout) != digest
+        )
+        return (
+            refuse_outdated(self._context.state, None, id, CHECKOUT_CHANGED) if is_changed else None
+        )
 
     async def describe_checkout(self, id: str) -> str:
         """Describe a checkout as the audit log does, or return "" if no server reports it."""
@@ -560,19 +593,27 @@ class AdminChangeHandlers:
         The offline machine cannot be notified, so it can still use the same seats until the
         checkout expires.
         """
-        holding = self._context.state.pool_held.get(id)
+        if (refusal := self.check_write_off(id)) and refusal.code == DenialCode.NOT_FOUND:
+            return refusal
+        feature = self._context.state.pool_held[id].feature
+        outcome = await self.commit(EndOfflineCheckout(id, feature, HoldEndReason.WRITTEN_OFF))
+        if isinstance(outcome, Problem):
+            return outcome
+        return self.check_write_off(id) if outcome.code is DenialCode.NOT_LICENSED else None
+
+    def check_write_off(self, id: str) -> Problem | None:
+        """Explain why offline seats cannot be written off, if that is so."""
+        state = self._context.state
+        holding = state.pool_held.get(id)
         if holding is None or holding.purpose is not HoldPurpose.OFFLINE:
             return Problem(404, DenialCode.NOT_FOUND, f"no seats with the id {id} are offline")
-        outcome = await self.commit(
-            EndOfflineCheckout(id, holding.feature, HoldEndReason.WRITTEN_OFF)
+        if holding.written_off or not forbids_write_off(state, id):
+            return None
+        detail = (
+            f"{holding.feature}: its license forbids writing off offline seats; they become "
+            f"free after they expire at {format_timestamp(holding.until_s)}"
         )
-        if not isinstance(outcome, Problem) and outcome.code is DenialCode.NOT_LICENSED:
-            detail = (
-                f"{holding.feature}: its license forbids writing off offline seats; they become "
-                f"free after they expire at {format_timestamp(holding.until_s)}"
-            )
-            return Problem(403, DenialCode.NOT_LICENSED, detail)
-        return outcome if isinstance(outcome, Problem) else None
+        return Problem(403, DenialCode.NOT_LICENSED, detail)
 
     async def move_to_front_of_queue(self, id: str, who: str) -> Problem | None:
         """Move a waiting client to the front of the queue. Return None on success."""

@@ -16,6 +16,7 @@ from licraft.core.licenses.named_users import (
 )
 from licraft.core.log.commands import AssignUser, RemoveUser
 from licraft.core.pool.state import PoolState
+from licraft.core.rules.named_users import free_time_after_removal_s
 from licraft.core.seats.pool_held_seats import HoldPurpose
 from licraft.errors import TextError
 from licraft.schema.events import LINGERING
@@ -106,6 +107,26 @@ class NamedUserHandlers:
             return outcome
         if outcome.effect is CommandEffect.DONE:
             return self._describe_change(feature, name)
+        return self._not_listed_error(feature, name)
+
+    def find_listed(self, feature: str, given_name: str) -> str | Problem:
+        """Return the name under which a user who is to be removed is listed."""
+        name = self._resolve_name(feature, given_name, is_removal=True)
+        listed = self._context.state.named_users.get(feature, NamedUserList()).users
+        return (
+            name
+            if isinstance(name, Problem) or name in listed
+            else self._not_listed_error(feature, name)
+        )
+
+    def predict_free_time_s(self, feature: str, name: str) -> int:
+        """Return when a listed user's place would be free after a removal now; 0 for at once."""
+        state = self._context.state
+        user = state.named_users[feature].users[name]
+        times = {name: free_time_after_removal_s(state, user)}
+        return _extend_by_held_seats(state, feature, times)[name] if user.first_used_s else 0
+
+    def _not_listed_error(self, feature: str, name: str) -> Problem:
         if feature not in self._context.state.named_users:
             return self._no_list_error(feature)
         detail = (
@@ -183,6 +204,10 @@ def _find_free_times(state: PoolState, feature: str) -> dict[str, int]:
     """Return when each removed user's place becomes free, unless seats are returned early."""
     users = state.named_users.get(feature, NamedUserList()).users
     times = {name: user.free_at_s for name, user in users.items() if user.is_removed}
+    return _extend_by_held_seats(state, feature, times)
+
+
+def _extend_by_held_seats(state: PoolState, feature: str, times: dict[str, int]) -> dict[str, int]:
     for holding in state.pool_held.values() if times else ():
         if (
             holding.feature == feature

@@ -28,10 +28,12 @@ from licraft.server.checkout.eligibility.policy_evaluator import CLIENT_ADDRESS,
 from licraft.server.checkout.ending.termination import SELF_RELEASE, CheckoutTerminator
 from licraft.server.checkout.modes.sharing import SharedSeatManager
 from licraft.server.consensus.admin_identity import REQUESTER, AdminRequester
+from licraft.server.consensus.preconditions import refuse_outdated
 from licraft.server.context import ServerContext
 from licraft.server.events.stream import product_view
 from licraft.server.seats.ledger_messages import CheckoutQuery, ReportedCheckout
 from licraft.server.seats.ledger_sync import LedgerSync
+from licraft.server.seats.revocations import CHECKOUT_CHANGED, digest_reported
 from licraft.util.user_host_matching import is_same_user, normalize_user
 
 MAX_PER_ADDRESS = 100
@@ -92,20 +94,38 @@ class OwnCheckoutsHandler:
         ]
         return OwnSeatList([each for each in seats if is_same_user(user, each.client.user)])
 
-    async def release(self, request: ReleaseRequest) -> OwnSeat | Problem:
-        """Release a checkout on whichever server has it. The request is idempotent."""
+    async def find_refusal(self, id: str) -> Problem | None:
+        """Explain why not even its holder may release a checkout, if that is so."""
+        checkout = await self._find_online_checkout(id)
+        if isinstance(checkout, Problem):
+            return checkout
+        return self._check_releasable(
+            checkout, is_shared=await self._released.has_several_users(id)
+        )
+
+    async def _find_online_checkout(self, id: str) -> ReportedCheckout | Problem:
         await self._policy_evaluator.wait_until_loaded()
-        id = request.checkout
         state = self._context.state
         holding = state.pool_held.get(id)
         if holding is not None and holding.purpose is HoldPurpose.OFFLINE:
             return Problem(
                 409, DenialCode.INVALID_REQUEST, _offline_seat_message(holding), cause="offline"
             )
-        checkout = await self._ledger_sync.find_checkout(state.servers, id)
-        if checkout is None:
-            detail = f"no checkout {id} in this pool: it may have ended"
-            return Problem(404, DenialCode.NOT_FOUND, detail, field="checkout")
+        detail = f"no checkout {id} in this pool: it may have ended"
+        missing = Problem(404, DenialCode.NOT_FOUND, detail, field="checkout")
+        return await self._ledger_sync.find_checkout(state.servers, id) or missing
+
+    async def release(self, request: ReleaseRequest, digest: str = "") -> OwnSeat | Problem:
+        """Release a checkout on whichever server has it, if it matches a given `digest`.
+
+        The request is idempotent.
+        """
+        id = request.checkout
+        checkout = await self._find_online_checkout(id)
+        if isinstance(checkout, Problem):
+            return checkout
+        if digest not in ("", digest_reported(checkout)):
+            return refuse_outdated(self._context.state, None, id, CHECKOUT_CHANGED)
         holder = public_client_info(checkout.client).user
         if not (holder and is_same_user(request.user, holder)):
             detail = f"this checkout belongs to {holder or 'an unnamed user'}, not {request.user}"

@@ -143,6 +143,15 @@ class ProcessControl:
 
         Return an error response if the request is rejected.
         """
+        if refusal := await self.check_action(server, order):
+            return refusal
+        if not anyway and (refusal := await self.check_quorum_without_server(server, order)):
+            return refusal
+        outcome = await self._change_handlers.commit(SignalServer(server, order))
+        return outcome if isinstance(outcome, Problem) else None
+
+    async def check_action(self, server: str, order: str) -> Problem | None:
+        """Explain why a server cannot reload, restart or stop, if that is so."""
         told = await self._request_process_status(server)
         if isinstance(told, Problem):
             return told
@@ -160,10 +169,7 @@ class ProcessControl:
             if reason:
                 detail = f"{server} was not restarted, because it could not start again: {reason}"
                 return Problem(409, DenialCode.INVALID_REQUEST, detail, field="server")
-        if not anyway and (refusal := await self._check_quorum_without_server(server, order)):
-            return refusal
-        outcome = await self._change_handlers.commit(SignalServer(server, order))
-        return outcome if isinstance(outcome, Problem) else None
+        return None
 
     async def _check_restart_would_succeed(self) -> str:
         return await self.files.find_restart_problem() if self.files else ""
@@ -197,7 +203,7 @@ class ProcessControl:
             log_and_signals.recent_log_lines() if log_and_signals and action == "log" else [],
         )
 
-    async def _check_quorum_without_server(self, server: str, order: str) -> Problem | None:
+    async def check_quorum_without_server(self, server: str, order: str) -> Problem | None:
         """Return an error if the pool would lose its quorum without `server`.
 
         The peers are queried directly, because the replicated state does not show that a server is

@@ -36,7 +36,7 @@ from licraft.server.context import ServerContext
 from licraft.server.events.queue_stats import QueueStats
 from licraft.server.events.stream import EventStream, product_view
 from licraft.server.seats.grants import GrantManager
-from licraft.server.seats.queue_order import split_queue_key
+from licraft.server.seats.queue_order import make_moved_key, split_queue_key
 from licraft.server.seats.queue_statistics import visible_waiters
 from licraft.server.seats.waiters import Waiter
 from licraft.util.clock import format_timestamp
@@ -361,6 +361,32 @@ class PoolQueue:
         """Return a feature's median recent wait in seconds, or None if nobody has waited."""
         return self._stats.median_wait_s(feature)
 
+    async def find_waiting(self, id: str) -> list[QueuedView] | Problem:
+        """Return a client's waiting requests as they are now."""
+        self._queried_s = float("-inf")
+        return (await self.list_waiting("", id)).waiting or self._not_waiting_error(id)
+
+    async def find_moved(self, id: str) -> list[QueuedView]:
+        """Return a client's waiting requests, once their server has applied a move to the front."""
+        key = make_moved_key(self._context.state.waiting.first.get(id, 0))
+        deadline_s = self._context.now() + _FRESH_S
+        while self._context.now() < deadline_s:
+            self._queried_s = float("-inf")
+            found = (await self._cached_snapshot()).find_client_requests(id)
+            if all(request.turn <= key for _, request in found):
+                break
+            await asyncio.sleep(_FRESH_S / 10)
+        return (await self.list_waiting("", id)).waiting
+
+    def _not_waiting_error(self, id: str) -> Problem:
+        detail = (
+            f"no waiting request has the id {id}: run `licraft queue` to list the waiting requests"
+        )
+        there, _, site = id.rpartition(SITE_SEPARATOR)
+        if there and site in self._context.state.sites:
+            detail = f"this request waits at the site {site}: move it there, as {there}"
+        return Problem(404, DenialCode.NOT_FOUND, detail, field="id")
+
     async def move_to_front(self, id: str) -> Problem | None:
         """Move a waiting client to the front of the queue. Return None on success."""
         waits = next(
@@ -368,14 +394,7 @@ class PoolQueue:
             None,
         )
         if waits is None:
-            detail = (
-                f"no waiting request has the id {id}: run `licraft queue` to list the waiting "
-                "requests"
-            )
-            there, _, site = id.rpartition(SITE_SEPARATOR)
-            if there and site in self._context.state.sites:
-                detail = f"this request waits at the site {site}: move it there, as {there}"
-            return Problem(404, DenialCode.NOT_FOUND, detail, field="id")
+            return self._not_waiting_error(id)
         _, user, host, _, _ = waits.client
         who = f"{waits.count} of {waits.feature}, {user}@{host}"
         # Anyone may read the log, so it gets the public ID.

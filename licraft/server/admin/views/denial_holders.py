@@ -46,7 +46,7 @@ _MAX_LISTED = 50
 _MAX_NAMED = 5
 _MAX_NAMES_CHARS = 150
 """The C client shows 499 bytes of a message."""
-_SILENT_PART_OF_TTL = 0.5
+SILENT_PART_OF_TTL = 0.5
 """A running application sends a heartbeat after a third."""
 _LEASED = " on lease"
 _HOW_HELD = {
@@ -118,7 +118,7 @@ class DenialHolders:
         for listing in listings if user and ttl_s > LONG_TTL_S else ():
             for each in listing.checkouts:
                 silent_s = (listing.as_of_s or 0) - each.heard_at_s
-                if each.client.user == user and _SILENT_PART_OF_TTL * ttl_s < silent_s < ttl_s:
+                if each.client.user == user and SILENT_PART_OF_TTL * ttl_s < silent_s < ttl_s:
                     left = format_duration(60 * ceil((ttl_s - silent_s) / 60))
                     where = each.client.host and f" on {to_safe_line(each.client.host)}"
                     return f"if your application{where} has crashed, its seat is free within {left}"

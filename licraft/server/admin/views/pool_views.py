@@ -447,6 +447,7 @@ class PoolViews:
         silent_s: int = 0,
         from_s: float = 0.0,
         host: str = "",
+        id: str = "",
         competition: Competition | None = None,
     ) -> AuthorizationList | Problem:
         """List the checkouts on all servers or on one. Each server that responds reports its own
@@ -464,9 +465,7 @@ class PoolViews:
         names = [server] if server else list(known)
         maximum = limit or LIST_LIMIT
         sought = normalize_nfc(search).casefold()
-        query = CheckoutQuery(
-            "", feature or "", user or "", sought, limit=maximum, silent_s=silent_s, from_s=from_s
-        )
+        query = CheckoutQuery("", feature or "", user or "", sought, id, maximum, silent_s, from_s)
         if host:
             query = HostQuery(**structs.asdict(query), host=host)
         parts = await select_checkouts(partial(self._query_servers, names), query, competition)

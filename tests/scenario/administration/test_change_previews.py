@@ -1,0 +1,140 @@
+"""A previewed change is made only to what the preview showed, on whichever server."""
+
+import asyncio
+
+import pytest
+from support.virtual.api_administrator import Administrator
+
+from licraft.core import state_version
+from licraft.licensing.codes import make_code
+from licraft.schema.bookings import BookingRequest
+from licraft.schema.checkouts import CheckoutRequest, ClientInfo
+from licraft.schema.offline import OfflineRequest
+from licraft.testing import InProcessPool
+
+CLIENT = ClientInfo("c-dan", "dan", "ws1")
+
+
+async def prepare(pool):
+    await pool.install({"cad": 9}, options={"share": "host"})
+    ann, bob = Administrator(pool, "alpha", "ann"), Administrator(pool, "beta", "bob")
+    for terms in (
+        {"feature": "sim", "count": 9, "named_users": 5},
+        {"feature": "ed", "count": 1, "options": {"edition": "pro"}},
+        {"feature": "ed", "count": 3, "options": {"edition": "basic"}},
+    ):
+        added = await ann.send("POST /v1/license/codes", {"code": make_code(pool.key, **terms)})
+        assert added.status == 200, added
+    await pool.advance(1.0)
+    return ann, bob
+
+
+async def take(pool, user, feature="cad", host="ws1", at="gamma", **more):
+    client = ClientInfo(f"c-{user}", user, host)
+    return (await pool.checkout(at, CheckoutRequest(feature, client=client, **more)))[1]
+
+
+async def list_statuses(pool, seats, at="gamma"):
+    return [(await pool.heartbeat(at, each.token))[0].status for each in seats]
+
+
+@pytest.mark.parametrize("version", [8, 9])
+async def test_filters_match_every_user_of_a_shared_seat_and_every_spelling(monkeypatch, version):
+    monkeypatch.setattr(state_version, "LATEST_STATE_VERSION", version)
+    async with InProcessPool(3) as pool:
+        ann, _ = await prepare(pool)
+        for user, host in ("ida", "NODE1"), ("hal", "NODE1"), ("hal", "node10"):
+            await take(pool, user, host=host)
+        await take(pool, "hal", "sim", "node1.acme.example")
+        (shared,) = (await ann.send("GET /v1/authorizations?user=ida")).body["authorizations"]
+        assert [each["user"] for each in (shared["client"], *shared["sharers"])] == ["ida", "hal"]
+        preview = (await ann.send("GET /v1/changes/revoke?user=hal&host=node1")).body
+        assert (len(preview["steps"]), "node10" in str(preview)) == (2, False)
+        assert "hal and ida share" in preview["warning"]
+
+
+@pytest.mark.parametrize("owner", ["alpha", "gamma"])
+async def test_the_owner_keeps_a_seat_that_someone_joins_during_its_revocation(owner):
+    async with InProcessPool(3) as pool:
+        ann, _ = await prepare(pool)
+        seats = [await take(pool, "ida", at=owner)]
+        call = f"/v1/changes/revoke?id={seats[0].id}"
+        etag = (await ann.send(f"GET {call}")).etag
+        handlers = pool.server("alpha").admin.change_handlers
+        audit = handlers.audit_revocation
+
+        async def join_after_the_first_check(*arguments):
+            seats.append(await take(pool, "hal", at=owner))
+            return await audit(*arguments)
+
+        handlers.audit_revocation = join_after_the_first_check
+        assert (await ann.send(f"POST {call}", etag=etag)).status == 412
+        assert await list_statuses(pool, seats, owner) == ["renewed"] * 2
+        handlers.audit_revocation = audit
+        result = await ann.send(f"POST {call}", etag=(await ann.send(f"GET {call}")).etag)
+        assert result.body["message"] == "Revoked 1 seat of cad from ida and hal."
+        assert await list_statuses(pool, seats, owner) == ["lost"] * 2
+
+
+async def test_a_colleagues_change_conflicts_only_if_it_has_the_same_subject():
+    async with InProcessPool(3) as pool:
+        ann, bob = await prepare(pool)
+        gamma = pool.server("gamma")
+        await gamma.book(BookingRequest("job", {"sim": 1}, 600.0, client=CLIENT))
+        await gamma.take_offline(OfflineRequest("sim", id="lap", machine=["m.1"], client=CLIENT))
+        calls = [
+            f"revoke?id={(await take(pool, 'ida')).id}",
+            "end-booking?id=job",
+            "write-off?id=lap",
+            "remove-user?id=dan&feature=sim",
+            "drain?id=gamma",
+        ]
+        etags = [(await ann.send(f"GET /v1/changes/{each}")).etag for each in calls]
+        for call, etag in zip(calls, etags, strict=True):
+            assert (await bob.send(f"POST /v1/changes/{call}", etag=etag)).status == 200
+            refused = await ann.send(f"POST /v1/changes/{call}", etag=etag)
+            assert (refused.status, "bob changed" in refused.body["detail"]) == (412, True), refused
+
+
+async def test_the_committed_command_notices_what_clients_have_changed():
+    async with InProcessPool(3) as pool:
+        ann, _ = await prepare(pool)
+        await ann.send("POST /v1/features/sim/named-users", {"user": "ida"})
+        preview = await ann.send("GET /v1/changes/remove-user?id=IDA&feature=sim")
+        assert "free immediately" in preview.body["lines"][-1]
+        seat = await take(pool, "ida", "sim")
+        removal = "POST /v1/features/sim/named-users/remove", {"user": "ida"}
+        assert (await ann.send(*removal, preview.etag)).status == 412
+        assert await list_statuses(pool, [seat]) == ["renewed"]
+        preview = await ann.send("GET /v1/changes/remove-user?id=ida&feature=sim")
+        free_at = (await ann.send(*removal, preview.etag)).body["free_at"]
+        assert preview.body["lines"][-1] == f"The place stays taken until {free_at}."
+
+
+async def test_only_one_of_two_administrators_drains_the_last_two_servers():
+    async with InProcessPool(3) as pool:
+        ann, bob = await prepare(pool)
+        await ann.send("POST /v1/changes/drain?id=gamma")
+        calls = {ann: "/v1/changes/drain?id=alpha", bob: "/v1/changes/drain?id=beta"}
+        etags = {who: (await who.send(f"GET {call}")).etag for who, call in calls.items()}
+        sent = (who.send(f"POST {call}", etag=etags[who]) for who, call in calls.items())
+        assert sorted(each.status for each in await asyncio.gather(*sent)) == [200, 412]
+        (last,) = pool.server("alpha").state.list_granting_servers()
+        assert "denied" in (await ann.send(f"GET /v1/changes/drain?id={last}")).body["warning"]
+
+
+async def test_free_seats_of_one_edition_are_not_held_for_the_queue_of_another():
+    async with InProcessPool(3) as pool:
+        ann, _ = await prepare(pool)
+        await take(pool, "pia", "ed", options=["edition=pro"])
+        waiting = asyncio.create_task(take(pool, "eve", "ed", wait=20.0, options=["edition=pro"]))
+        await pool.advance(5.0)
+        for name in pool.names:
+            seen = pool.server(name).admin.views.get_feature("ed")
+            assert (seen.counts.available, seen.waiting_for) == (3, {"seats": 1})
+        (listed,) = (await ann.send("GET /v1/queue?user=EVE")).body["waiting"]
+        assert listed["options"] == ["edition=pro"]
+        for query in "count=9", "count=2&options=edition%3Dpro":
+            check = (await ann.send(f"GET /v1/features/ed/check?{query}")).body
+            assert (check["place"], check["help"][:17]) == (0, "a smaller request"), check
+        await waiting
