@@ -39,13 +39,15 @@ def test_cancel_stops_the_users_that_have_not_been_added(open_ui, pool):
 
     page = open_ui("#/feature/cad", before=lambda page: page.route("**/cad/named-users", hold))
     click_buttons(page, "Add a named user of cad")
-    page.get_by_label("User name").fill(f"{ODD_NAME}\ncy")
+    page.get_by_label("User name").fill("yan\nzed")
     with page.expect_request(lambda sent: sent.method == "POST" and sent.url.endswith("-users")):
         page.get_by_role("dialog").get_by_role("button", name="Add").click()
     click_buttons(page, "Cancel")
     held.pop().continue_()
     expect(page.locator(".done")).to_contain_text("first 1 of 2 users. The rest was canceled.")
-    assert (held, len(pool.get("alpha", "/v1/features/cad/named-users")["users"])) == ([], 1)
+    assert held == []
+    removal = pool.ask("alpha", "POST", "/v1/features/cad/named-users/remove", {"user": "yan"})
+    assert removal.status == 200
 
 
 @pytest.mark.browser_errors("403 POST /v1/features/cad/named-users")

@@ -147,3 +147,19 @@ async def test_waiting_event_includes_the_queue_position(pool):
         told = [event.event for event in pool.server("alpha").events.events_after(0)]
         waiting = {e.client.user: e.place for e in told if e.kind is EventKind.WAITING}
         assert waiting == {"ann": 1, "bob": 2, "eve": 3, "boss": 1}
+
+
+async def test_requests_in_quick_succession_get_their_own_positions(pool):
+    async with pool:
+        await pool.install({"cad": 3})
+        for name in pool.names:
+            await must_checkout(pool, name)
+        requests = []
+        for user in ("ann", "bob", "eve"):
+            request = CheckoutRequest("cad", wait=5.0, client=ClientInfo(user, user))
+            requests.append(asyncio.ensure_future(pool.server("alpha").checkout(request)))
+            await pool.advance(0.1)
+        await pool.advance(6.0)
+        await asyncio.gather(*requests)
+        told = [event.event for event in pool.server("alpha").events.events_after(0)]
+        assert [e.place for e in told if e.kind is EventKind.WAITING] == [1, 2, 3]

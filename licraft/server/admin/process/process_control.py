@@ -216,8 +216,8 @@ class ProcessControl:
             return None
         detail = (
             f"without {server}, only {left} of {len(state.voters)} servers would be working, "
-            f"which is not a majority, so no seats could be granted; set `anyway` to {order} it "
-            "regardless"
+            f"which is not a majority, so no seats could be granted; confirm this to {order} it "
+            "anyway"
         )
         return Problem(409, DenialCode.INVALID_REQUEST, detail, field="anyway")
 

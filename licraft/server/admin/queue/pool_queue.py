@@ -44,6 +44,8 @@ from licraft.util.clock import format_timestamp
 DEFAULT_LIMIT = 1000
 _PEER_TIMEOUT_S = 0.4
 _FRESH_S = 1.0
+_RECOUNTED_WAITERS = 100
+"""In a longer queue, counting for each new request would take too long."""
 _LISTED_PER_S = 2500
 """A longer queue is refreshed less often, so that listing it takes a constant share of the time."""
 _BATCH_SIZE = 500
@@ -408,9 +410,15 @@ class PoolQueue:
 
     async def _emit_waiting_event(self, request: Waiter) -> None:
         feature = request.condition.feature
-        place = await self.get_queue_position(feature, request.queue_key)
+        queue = (await self._cached_snapshot()).queues.get(feature, [])
         if request.wait_list is None or request.decision.done():
             return
+        ahead = bisect_left(queue, request.queue_key, key=attrgetter("turn"))
+        local = self._grants.queue(feature)
+        if ahead + len(local.waiters) <= _RECOUNTED_WAITERS:
+            # The snapshot misses the latest requests, and may have this one's previous attempt.
+            ahead = sum(row.server != self._context.name for row in queue[:ahead])
+            ahead += sum(each.queue_key < request.queue_key for each in visible_waiters(local))
         self._events.emit(
             EventKind.WAITING,
             feature=feature,
@@ -418,7 +426,7 @@ class PoolQueue:
             client=public_client_info(request.client),
             seconds=request.timeouts.deadline_s - request.began_s,
             reason=request.wait_reason.value,
-            place=place,
+            place=ahead + 1,
             product=product_view(request.condition.product),
         )
 
