@@ -44,7 +44,7 @@ IF_MATCH = Parameter(
     "If-Match",
     "header",
     str,
-    "the `ETag` of the response on which the change is based",
+    "the ETag of the response on which the change is based",
     '"3f9c0a7be214-17"',
     is_argument=False,
 )

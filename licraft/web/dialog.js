@@ -106,7 +106,10 @@ export function ChangeForm({ title, submitLabel, onConfirm, preview = {}, refusa
   const allowed = allowAnyone || canChange();
   const obstacle = allowed && (refusal || preview.error);
   const button = allowed ? !obstacle && !preview.loading && submitLabel : "Sign in";
-  useEffect(() => dialog.current.showModal(), []);
+  useEffect(() => {
+    dialog.current.showModal();
+    if (document.activeElement === alert.current) dialog.current.querySelector(".buttons button").focus();
+  }, []);
   useEffect(() => void (error && alert.current.scrollIntoView({ block: "nearest" })), [error]);
   const submit = async (event) => {
     event.preventDefault();

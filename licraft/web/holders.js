@@ -131,7 +131,8 @@ export function Holders({ resource, label, emptyText, feature = "", onlySilent =
     ${old}`;
 }
 
-const formatSharers = ({ sharers = [] }) => sharers.map(({ user, host }) => [user, host].filter(Boolean).join("@")).join(", ");
+const formatSharers = ({ client, sharers = [] }) =>
+  sharers.map(({ user, host }) => [user || "unnamed", host !== client.host && host].filter(Boolean).join("@")).join(", ");
 
 function columns(asOf, withFeature, rows) {
   const withProducts = rows.some((item) => item.product);

@@ -29,7 +29,7 @@ export function ReleasableSeats({ user, holds }) {
 
 function describeCheckout(item) {
   const { host, app, pid } = item.client;
-  const details = [app, pid && `process ${pid}`, `since ${formatTime(item.granted_at)}`];
+  const details = [app, pid && `process ${pid}`, `since ${formatTime(item.granted_at, { seconds: true })}`];
   return `${describeSeats(item)}${host && ` on ${host}`} (${details.filter(Boolean).join(", ")})`;
 }
 

@@ -178,6 +178,7 @@ def open_dialog(page, button):
     """Open a dialog by keyboard, and return its sentences."""
     page.get_by_role("button", name=re.compile(f"^{re.escape(button)}")).press("Enter")
     expect(page.locator("dialog .effects p").first).to_be_visible()
+    expect(page.locator("dialog :is(button, input):focus")).to_be_visible()
     return page.locator("dialog .effects p").all_inner_texts()
 
 
@@ -242,7 +243,7 @@ def test_a_user_who_joins_a_seat_after_the_preview_does_not_lose_it(open_ui, poo
     expect(page.locator("dialog .effects")).to_contain_text("latecomer@")
     assert (holding.list_losers(), accessibility_problems(page)) == (set(), [])
     page.keyboard.press("Escape")
-    expect(page.locator(".held .sharers").last).to_contain_text("latecomer@")
+    expect(page.locator(".held .sharers").last).to_have_text("latecomer")
 
 
 def test_requests_for_an_edition_see_only_the_holders_who_would_help(open_ui, pool):

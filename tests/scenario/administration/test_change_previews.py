@@ -50,7 +50,7 @@ async def test_filters_match_every_user_of_a_shared_seat_and_every_spelling(monk
         assert [each["user"] for each in (shared["client"], *shared["sharers"])] == ["ida", "hal"]
         preview = (await ann.send("GET /v1/changes/revoke?user=hal&host=node1")).body
         assert (len(preview["steps"]), "node10" in str(preview)) == (2, False)
-        assert "hal and ida share" in preview["warning"]
+        assert "hal and ida use shared seats" in preview["warning"]
 
 
 @pytest.mark.parametrize("owner", ["alpha", "gamma"])
@@ -108,7 +108,7 @@ async def test_the_committed_command_notices_what_clients_have_changed():
         assert await list_statuses(pool, [seat]) == ["renewed"]
         preview = await ann.send("GET /v1/changes/remove-user?id=ida&feature=sim")
         free_at = (await ann.send(*removal, preview.etag)).body["free_at"]
-        assert preview.body["lines"][-1] == f"The place stays taken until {free_at}."
+        assert preview.body["lines"][-1] == f"The place of ida stays taken until {free_at}."
 
 
 async def test_only_one_of_two_administrators_drains_the_last_two_servers():

@@ -353,9 +353,9 @@ class SeatPlanner:
             if held.feature == feature and is_own(public_client_info(held.client))
         ]
         lines.append(
-            f"The place stays taken until {format_timestamp(free_s)}."
+            f"The place of {name} stays taken until {format_timestamp(free_s)}."
             if free_s
-            else "The place has never been used, so it is free immediately."
+            else f"{name} has never used the place, so it is free immediately."
         )
 
         async def run() -> str | Problem:
@@ -417,9 +417,7 @@ def _name_users(checkouts: Sequence[AuthorizationView]) -> str:
 
 def _warn_of_sharers(checkouts: Iterable[AuthorizationView]) -> str:
     shared = [each for each in checkouts if len(_list_users([each])) > 1]
-    return (
-        f"{_join(_list_users(shared))} share seats, and all of them lose those." if shared else ""
-    )
+    return f"{_join(_list_users(shared))} use shared seats: all are affected." if shared else ""
 
 
 def _digest_view(checkout: AuthorizationView) -> str:
