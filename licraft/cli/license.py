@@ -38,6 +38,7 @@ from licraft.cli.common.terminal.output import (
 from licraft.cli.common.views.license_codes import (
     format_code_amount,
     format_pool_binding,
+    print_code_changes,
     print_installed_codes,
 )
 from licraft.cli.common.views.setup_steps import print_setup_steps
@@ -217,8 +218,7 @@ def verify(
     \b
     licraft license verify acme.lic --pub vendor.pub --pool acme
     """
-    from licraft.core.licenses.license import license_code_statuses
-    from licraft.licensing.codes import code_view
+    from licraft.licensing.code_views import list_code_views
     from licraft.licensing.keys import load_public_keys
     from licraft.licensing.license_checks import find_license_faults
     from licraft.licensing.license_file import parse_license_file, read_license_file
@@ -238,8 +238,7 @@ def verify(
         name = pool_name if pool_name is not None else parse_license_file(text, trusted).pool
         read = read_license_file(text, trusted, name or "")
         raise_if_faults(find_license_faults(read, name or "", today, pool_key))
-    statuses = license_code_statuses(read, name or "", today, pool_key)
-    codes = [code_view(code, status) for code, status in zip(read.codes, statuses, strict=True)]
+    codes = list_code_views(read, name or "", today, pool_key)
     if as_json:
         print_json({"pool": read.pool, "sequence": read.sequence, "codes": codes})
         return
@@ -406,6 +405,7 @@ def rollback(pool_options: PoolOptions, to: int | None, yes: bool) -> None:
     """
     with pool_options.create_client() as client, client.unless_changed():
         preview = client.preview_license_rollback(to)
+        print_code_changes(preview.changes)
         _confirm_losses(preview.changes, yes, f"a rollback to file number {preview.to}")
         try:
             installed = client.roll_back_license(preview.to)

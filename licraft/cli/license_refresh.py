@@ -109,9 +109,11 @@ def _refresh_vendor(
 
 
 def _refresh_from_here(client: Client, vendor: VendorUpdates) -> UpdateResult:
-    from licraft.schema.license_updates import NOTHING_PUBLISHED, UpdateResult
+    from licraft.schema.license_updates import FILE_DISAPPEARED, NOTHING_PUBLISHED, UpdateResult
 
     if (text := _download(vendor.url)) is None:
+        if vendor.was_published:
+            raise LicenseError(FILE_DISAPPEARED)
         return UpdateResult([], [], NOTHING_PUBLISHED, 0, 0)
     return client.apply_license_update(vendor.vendor, text)
 
@@ -132,12 +134,19 @@ def _accept_held(
     waiting = [held for held in result.held if not held.rejected]
     if not waiting:
         return result
-    for held in waiting:
-        print_message(f"{held.feature}: {held.reason}")
-    if not yes:
-        require_confirmation("these updates would change the license as shown")
     codes = [id for held in waiting for id in held.codes]
-    accepted = _accept_on_any_server(pool_options, client, vendor, codes)
+    lines = [f"{held.feature}: {held.reason}" for held in waiting]
+    with client.unless_changed():
+        client.license_updates()  # The state on which the confirmation is based.
+        # Only a server that has the vendor's file can add the current use.
+        with suppress(ClientError, LicenseError):
+            more = client.preview_license_update(vendor, codes).lines
+            lines = [line for line in lines if not any(m.startswith(line) for m in more)] + more
+        for line in lines:
+            print_message(line)
+        if not yes:
+            require_confirmation("these updates would change the license as shown")
+        accepted = _accept_on_any_server(pool_options, client, vendor, codes)
     accepted.added[:0] = result.added
     return accepted
 

@@ -28,7 +28,7 @@ from licraft.cli.common.terminal.output import (
     print_table,
     sanitize_for_terminal,
 )
-from licraft.errors import ClientError
+from licraft.errors import ClientError, PoolUnavailable
 from licraft.schema.fields import MAX_LICENSE_BYTES, MAX_POLICY_CHARS
 from licraft.util.delivered_text import unwrap_json
 from licraft.util.file_kinds import FileKind
@@ -41,6 +41,10 @@ if TYPE_CHECKING:
     from licraft.schema.policies import PolicyPreview
 
 _MAX_NAMES_SHOWN = 5
+
+_anyway_option = click.option(
+    "--anyway", is_flag=True, help="Install the policy even if it contains a likely mistake."
+)
 
 
 def _parse_package_options(
@@ -103,15 +107,19 @@ def policy() -> None:
 
 
 @policy.command()
+@click.option(
+    "--number", type=CountParam(1), help="Print this earlier policy instead (administrator)."
+)
 @with_pool_options
-def show(pool_options: PoolOptions) -> None:
+def show(pool_options: PoolOptions, number: int | None) -> None:
     """Print the installed policy.
 
     \b
     licraft policy show > policy.yaml
+    licraft policy show --number 3
     """
     with pool_options.create_client() as client:
-        found = client.policy()
+        found = client.past_policy(number) if number else client.policy()
         parent = _fetch_parent_name(client) if found.number else ""
     if parent:
         print_message(
@@ -152,9 +160,7 @@ def check(pool_options: PoolOptions, file: str) -> int:
 
 @policy.command()
 @click.argument("file", metavar="FILE")
-@click.option(
-    "--anyway", is_flag=True, help=("Install the policy even if it contains a likely mistake.")
-)
+@_anyway_option
 @yes_option
 @with_pool_options
 def install(pool_options: PoolOptions, file: str, anyway: bool, yes: bool) -> None:
@@ -174,19 +180,97 @@ def install(pool_options: PoolOptions, file: str, anyway: bool, yes: bool) -> No
     with pool_options.create_client() as client, client.unless_changed():
         client.policy()  # The policy that this one replaces.
         preview = _preview_policy(client, text, read)
-        if not pool_options.as_json:
-            _print_policy_preview(preview)
-        else:
-            _print_site_exceptions(preview)
-        if preview.doubts and not anyway:
-            _print_warnings(file, preview)
-            raise CommandError(
-                "nothing was installed; use --anyway to install the policy despite the warnings"
-            )
+        _present_preview(pool_options, preview, file, anyway=anyway)
         if not yes and _announce_overdue_checkouts(client, read, preview):
             require_confirmation("the policy would end these checkouts")
         installed = client.install_policy(text, anyway=anyway)
     pool_options.print_result(installed, f"policy {installed.number} is installed on the pool")
+
+
+def _present_preview(
+    pool_options: PoolOptions, preview: PolicyPreview, source: str, *, anyway: bool
+) -> None:
+    """Print what a policy would do. Raise CommandError if it has warnings, unless `anyway`."""
+    if pool_options.as_json:
+        _print_site_exceptions(preview)
+    else:
+        _print_policy_preview(preview)
+    if preview.doubts and not anyway:
+        _print_warnings(source, preview)
+        raise CommandError(
+            "nothing was installed; use --anyway to install the policy despite the warnings"
+        )
+
+
+@policy.command()
+@with_pool_options
+def history(pool_options: PoolOptions) -> None:
+    """List the installed policy and the earlier ones (administrator).
+
+    JSON field: `policies`, each with `number`, `installed_at` and `installed_by`.
+
+    \b
+    licraft policy history
+    """
+    with pool_options.create_client() as client:
+        policies = client.policy_history()
+    if pool_options.as_json:
+        print_json({"policies": policies})
+    elif not policies:
+        print_message("no policy is installed: everybody may use every feature")
+    else:
+        print_table(
+            {
+                "NUMBER": lambda each: each.number,
+                "INSTALLED": lambda each: each.installed_at or None,
+                "BY": lambda each: each.installed_by or None,
+            },
+            policies,
+        )
+
+
+@policy.command()
+@click.option(
+    "--to",
+    metavar="NUMBER",
+    type=CountParam(1),
+    help="The number of the earlier policy; default: the previous one.",
+)
+@_anyway_option
+@yes_option
+@with_pool_options
+def rollback(pool_options: PoolOptions, to: int | None, anyway: bool, yes: bool) -> None:
+    """Install an earlier policy again, under the next number (administrator).
+
+    This warns and asks as `licraft policy install` does. The replaced policy stays in the history,
+    so a second rollback undoes the first. Use --to to go further back.
+
+    JSON fields: `number` and `index`.
+
+    \b
+    licraft policy rollback --token-file admin.token
+    licraft policy rollback --to 3
+    """
+    from licraft.policies.policy import read_policy
+
+    with pool_options.create_client() as client, client.unless_changed():
+        to = to or next((each.number for each in client.policy_history()[1:]), None)
+        if to is None:
+            raise CommandError("the pool has no earlier policy to roll back to")
+        text = client.past_policy(to).text
+        read = read_policy(text, f"policy {to}")
+        preview = _preview_policy(client, text, read)
+        _present_preview(pool_options, preview, f"policy {to}", anyway=anyway)
+        if not yes and _announce_overdue_checkouts(client, read, preview):
+            require_confirmation("the policy would end these checkouts")
+        try:
+            installed = client.roll_back_policy(to, anyway=anyway)
+        except PoolUnavailable:
+            print_message(f"to retry, run `licraft policy rollback --to {to}`")
+            raise
+    pool_options.print_result(
+        installed, f"the rules of policy {to} are installed again, as policy {installed.number}"
+    )
 
 
 @policy.command()

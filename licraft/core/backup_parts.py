@@ -2,8 +2,8 @@
 
 The state of a very large pool has tens of megabytes. That is too much for one Raft command, and
 encoding it in one JSON call would stall the server. Each *part* is a `PoolState` with only some of
-the features, contacts, LDAP groups, named users, pool-held seats, sites or bookings. The *head* has
-everything else.
+the features, contacts, LDAP groups, named users, pool-held seats, sites, bookings or past policies.
+The *head* has everything else.
 """
 
 from collections.abc import Callable, Iterator, Mapping
@@ -46,8 +46,8 @@ def split_backup(
     def with_named_users(feature: str, users: dict[str, NamedUser]) -> PoolState:
         return replace(empty, named_users={feature: NamedUserList(users=users)})
 
-    def cut[T](
-        items: Mapping[str, T], make: Callable[[dict[str, T]], PoolState], step: int = _PART_ITEMS
+    def cut[K, T](
+        items: Mapping[K, T], make: Callable[[dict[K, T]], PoolState], step: int = _PART_ITEMS
     ) -> Iterator[tuple[PoolState, bytes]]:
         keys = list(items)
         for first in range(0, len(keys), step):
@@ -70,6 +70,7 @@ def split_backup(
     head.ldap = replace(saved_state.ldap, groups={})
     head.named_users = {}
     head.sites = {}
+    head.past_policies = {}
     return [
         (head, encode_state(head)),
         *cut(saved_state.table.features, lambda some: replace(empty, table=AllocationTable(some))),
@@ -83,6 +84,7 @@ def split_backup(
         *cut(saved_state.pool_held, with_pool_held),
         *cut(saved_state.sites, lambda some: replace(empty, sites=some)),
         *cut(saved_state.bookings, lambda some: replace(empty, bookings=some)),
+        *cut(saved_state.past_policies, lambda some: replace(empty, past_policies=some)),
     ]
 
 
@@ -107,6 +109,7 @@ def decode_backup(text: str) -> PoolState:
         add_named_users(saved.named_users, part.named_users)
         saved.pool_held |= part.pool_held
         saved.sites |= part.sites
+        saved.past_policies |= part.past_policies
         saved.bookings |= part.bookings
         for id, claim in part.quotas.claims.items():
             saved.quotas.add_claim(id, claim)

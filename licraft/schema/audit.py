@@ -102,7 +102,8 @@ _NAMED_USER = r"feature=(?P<feature>.*?) user=(?P<user>.*)"
 _SITE = r"site=(?P<site>\S+)"
 
 _PARAMS = {
-    "install_license": r"license=number (?P<sequence>\d+) of (?P<codes>\d+) codes",
+    "install_license": r"license=number (?P<sequence>\d+) of (?P<codes>\d+) codes"
+    r"(?:.* rollback_to=(?P<rollback_to>\d+))?",
     "install_policy": r"policy=number (?P<number>\d+)",
     "sync_ldap_groups": r"accepted=(?P<accepted>.*)",
     "add_administrator": r"name=(?P<name>.*) role=(?P<role>\w+)",

@@ -5,6 +5,7 @@ from __future__ import annotations
 from msgspec import Struct
 
 NOTHING_PUBLISHED = "the vendor has published nothing for this pool yet"
+FILE_DISAPPEARED = "the vendor's file for this pool has disappeared"
 
 
 class HeldUpdate(Struct, frozen=True):
@@ -37,6 +38,11 @@ class VendorUpdates(Struct, frozen=True):
     """A remark about the file, such as that it is outdated; may be empty."""
     held: tuple[HeldUpdate, ...] = ()
     """Up to 20 groups of codes that wait for an administrator."""
+
+    @property
+    def was_published(self) -> bool:
+        """Whether the last successful check found codes, so that a missing file is a failure."""
+        return bool(self.checked_at) and self.note != NOTHING_PUBLISHED
 
 
 class LicenseUpdateList(Struct):

@@ -20,6 +20,14 @@ class LicensePreview(Struct):
     """
     unusable: str = ""
     """Why the file would be refused unless it is forced; empty if it would not."""
+    summary: str = ""
+    """How the change relates to the installed file, as a heading for `added` and `removed`."""
+    file: int = 0
+    """The number of a vendor's file that replaces its earlier codes; 0 for any other change."""
+    added: list[CodeView] = []
+    """The codes that the pool would gain, with the status that they would have."""
+    removed: list[CodeView] = []
+    """The codes that the pool would no longer have."""
 
 
 class RollbackPreview(Struct):

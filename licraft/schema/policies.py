@@ -44,6 +44,8 @@ class PolicyPreview(Struct, omit_defaults=True):
     """All rules, in policy order."""
     sites: list[str] = []
     """Notes on the rules that work differently at the pool's sites; at most 20 are named."""
+    difference: list[str] = []
+    """How the text differs from the installed policy, as the first 200 lines of a unified diff."""
 
 
 class RuleView(Struct, omit_defaults=True):
@@ -97,3 +99,30 @@ class PolicyInstalled(Struct):
     """The number of the installed policy."""
     index: int
     """The Raft log index of the change."""
+
+
+class PolicyVersion(Struct):
+    """One policy that the pool has had."""
+
+    number: int
+    """The number of the policy."""
+    installed_at: str
+    """When it was installed, as 2026-12-31T23:59:59Z; empty if that is not known."""
+    installed_by: str
+    """Who installed it; empty if that is not known."""
+
+
+class PolicyHistory(Struct):
+    """`GET /v1/policy/history`: the policies that can be read and restored."""
+
+    policies: list[PolicyVersion]
+    """The installed policy, and then the earlier ones, newest first."""
+
+
+class PolicyRollbackRequest(Struct, forbid_unknown_fields=True):
+    """`POST /v1/policy/rollback`: install the rules of an earlier policy again."""
+
+    to: Annotated[int, Meta(ge=1)]
+    """The number of the earlier policy."""
+    anyway: bool = False
+    """Whether to install the policy despite warnings."""

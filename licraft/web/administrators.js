@@ -1,7 +1,7 @@
 // Settings: named administrators, each with a personal token and a role.
 
 import { ADMINISTRATOR, apiRequest, canChange, READER, roleLabel } from "./api.js";
-import { ChangeForm, openDialog } from "./dialog.js";
+import { ChangeForm, openDialog, openEditor } from "./dialog.js";
 import { formatTime } from "./format.js";
 import { html, useState } from "./library.js";
 import { LoadStatus, useResource } from "./polling.js";
@@ -24,7 +24,7 @@ export function Administrators() {
           <b>${name}</b> <span class="soft">${roleLabel(role)}, added ${formatTime(since)}</span>
           ${
             canChange() &&
-            html`<button class="end" aria-label=${`Remove ${name}`} onClick=${() => openRemoveDialog(name)}>Remove</button>`
+            html`<button class="end" aria-label=${`Remove ${name}`} onClick=${() => openRemoveDialog(name, resource.result)}>Remove</button>`
           }
         </li>`,
       )}
@@ -62,14 +62,9 @@ function openAddDialog(show) {
   );
 }
 
-function openRemoveDialog(name) {
-  const onConfirm = async () => {
-    await apiRequest(`${PATH}/${encodeURIComponent(name)}`, { method: "DELETE" });
-    return { message: `Revoked the token of ${name}.` };
-  };
-  openDialog(
-    () => html`<${ChangeForm} title=${`Remove ${name}?`} submitLabel="Remove" dangerous onConfirm=${onConfirm}>
-      <p>This immediately revokes the administrator's token on all servers.</p>
-    <//>`,
-  );
+function openRemoveDialog(name, shown) {
+  const remove = (basedOn) => apiRequest(`${PATH}/${encodeURIComponent(name)}`, { method: "DELETE", basedOn }).then(() => ({ message: `Revoked the token of ${name}.` }));
+  openEditor(PATH, shown, ({ current, preview }) => html`<${ChangeForm} title=${`Remove ${name}?`} submitLabel="Remove" dangerous preview=${preview} onConfirm=${() => remove(current)}>
+    <p>This immediately revokes the administrator's token on all servers.</p>
+  <//>`);
 }

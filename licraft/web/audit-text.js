@@ -29,7 +29,7 @@ function describeSettings({ settings = "" }) {
 
 /** For each action, a function that describes it. The result is falsy if parameters are missing. */
 const ACTIONS = {
-  install_license: ({ sequence, codes }) => sequence && `installed license file ${sequence} with ${formatCount(Number(codes), "code")}`,
+  install_license: ({ sequence, codes, rollback_to: to }) => sequence && `${to ? `rolled back to license file ${to}, as` : "installed license"} file ${sequence} with ${formatCount(Number(codes), "code")}`,
   install_policy: ({ number }) => number && `installed policy ${number}`,
   sync_ldap_groups: ({ accepted }) => (accepted ? `accepted the removals from the LDAP groups ${withoutNotation(accepted)}` : "synchronized the LDAP groups"),
   set_pool: describeSettings,

@@ -1,15 +1,14 @@
 // The support contact that an administrator can set for the pool or for one feature.
 
 import { apiRequest, canChange } from "./api.js";
-import { ChangeForm, NO_CHANGE, openDialog } from "./dialog.js";
+import { ChangeForm, NO_CHANGE, openEditor } from "./dialog.js";
 import { html } from "./library.js";
 import { pool } from "./state.js";
 
 const LINK = /(https?:\/\/[^\s<>"]*[^\s<>".,;)]|[\w.+-]+@[\w-]+(?:\.[\w-]+)+)/;
 
 /** The contact set for a feature, without falling back to the pool's. For "", the pool's contact. */
-function ownContact(feature) {
-  const { contact = "", contacts = {} } = pool.value;
+function ownContact(feature, { contact = "", contacts = {} } = pool.value) {
   if (!feature) return contact;
   return Object.hasOwn(contacts, feature) ? contacts[feature] : "";
 }
@@ -38,31 +37,25 @@ export function Contact({ feature = "" }) {
     </p>`;
 }
 
-function openContactDialog(feature) {
-  const before = ownContact(feature);
-  const put = (line) => {
-    const body = feature ? { contacts: { [feature]: line } } : { contact: line };
-    return apiRequest("v1/pool", { method: "PUT", body });
-  };
+const openContactDialog = (feature) => openEditor("v1/pool", pool.value, (state) => html`<${ContactDialog} feature=${feature} ...${state} />`);
+
+function ContactDialog({ feature, current, preview }) {
+  const before = ownContact(feature, current);
+  const put = (line, basedOn) => apiRequest("v1/pool", { method: "PUT", body: feature ? { contacts: { [feature]: line } } : { contact: line }, basedOn });
   const onConfirm = async ({ line }) => {
     const text = line.value.trim();
     if (text === before) return NO_CHANGE;
-    await put(text);
-    return {
-      message: text ? `Contact set to ${text}.` : "Contact removed.",
-      undo: () => put(before),
-    };
+    const done = await put(text, current);
+    return { message: text ? `Contact set to ${text}.` : "Contact removed.", undo: () => put(before, done) };
   };
-  openDialog(
-    () => html`<${ChangeForm} title=${`Contact${feature && ` for ${feature}`}`} submitLabel="Save" onConfirm=${onConfirm}>
-      <label>
-        Name, with an email address or phone number
-        <input name="line" maxlength="200" defaultValue=${before} autofocus />
-      </label>
-      <p class="soft">
-        Users see the contact in this web UI and in every denial message.
-        ${feature ? " Leave it empty to use the pool's contact." : " It is also shown on the sign-in form, which anyone can see."}
-      </p>
-    <//>`,
-  );
+  return html`<${ChangeForm} title=${`Contact${feature && ` for ${feature}`}`} submitLabel="Save" preview=${preview} onConfirm=${onConfirm}>
+    <label>
+      Name, with an email address or phone number
+      <input name="line" maxlength="200" defaultValue=${before} autofocus />
+    </label>
+    <p class="soft">
+      Users see the contact in this web UI and in every denial message.
+      ${feature ? " Leave it empty to use the pool's contact." : " It is also shown on the sign-in form, which anyone can see."}
+    </p>
+  <//>`;
 }

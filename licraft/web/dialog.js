@@ -85,6 +85,20 @@ export function usePreview(path, body, load = apiRequest) {
 }
 
 /**
+ * Open a dialog that edits the resource at `path`, which is loaded first unless `shown` is such a response.
+ * `Form` gets that as `first`, and as `current` the one to base its change on, which a conflict reloads.
+ */
+export async function openEditor(path, shown, Form) {
+  const first = shown?.etag ? shown : await apiRequest(path).catch((error) => showToast({ message: describeError(error), bad: true }));
+  const before = conflicts.peek();
+  if (!first) return;
+  openDialog(() => {
+    const preview = usePreview(conflicts.value > before && path);
+    return html`<${Form} first=${first} current=${preview.result ?? first} preview=${preview} />`;
+  });
+}
+
+/**
  * A dialog that makes a change. Render it as the root of the component that is passed to `openDialog`.
  *
  * - `onConfirm(fields, signal)` makes the change and returns the argument for `showToast`. If it throws,

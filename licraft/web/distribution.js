@@ -1,7 +1,7 @@
 // How a feature's seats are distributed among the servers, and the dialog that changes the distribution.
 
 import { apiRequest, canChange } from "./api.js";
-import { ChangeForm, NO_CHANGE, openDialog } from "./dialog.js";
+import { ChangeForm, NO_CHANGE, openEditor } from "./dialog.js";
 import { formatNumber, formatPercent } from "./format.js";
 import { html, useState } from "./library.js";
 import { formatAmount } from "./seat-counts.js";
@@ -40,9 +40,9 @@ export function Distribution({ seats }) {
 }
 
 /** Open the dialog that sets a feature's distribution and borrowing threshold. */
-export const openDistributionDialog = (seats) => openDialog(() => html`<${DistributionDialog} seats=${seats} />`);
+export const openDistributionDialog = ({ feature }) => openEditor(`v1/features/${encodeURIComponent(feature)}`, null, DistributionDialog);
 
-function DistributionDialog({ seats }) {
+function DistributionDialog({ first: seats, current: latest, preview }) {
   const names = Object.keys(seats.servers);
   const now = names.map((name) => seats.servers[name].target ?? seats.servers[name].allocated);
   const [shares, setShares] = useState(now);
@@ -53,29 +53,30 @@ function DistributionDialog({ seats }) {
   const current = seats.borrowing.threshold ?? (thresholds.length === 1 ? thresholds[0] : null);
   const percent = current === null ? "" : formatPercent(current);
   const named = (all) => Object.fromEntries(names.map((name, at) => [name, all[at]]));
-  const put = (part, body) =>
-    apiRequest(`v1/features/${encodeURIComponent(seats.feature)}/${part}`, { method: "PUT", body });
+  const put = (part, body, basedOn) => apiRequest(`v1/features/${encodeURIComponent(seats.feature)}/${part}`, { method: "PUT", body, basedOn });
   const onConfirm = async ({ threshold: { value } }) => {
     const sharesEdited = shares.some((share, at) => share !== now[at]);
     const thresholdEdited = Number(value) !== Number(percent);
     if (!sharesEdited && !thresholdEdited) return NO_CHANGE;
-    const set = async (distribution, threshold) => {
-      if (sharesEdited) await put("distribution", { distribution });
-      if (thresholdEdited) await put("borrowing", { threshold });
-    };
-    await set(named(shares), value ? value / 100 : null);
+    const set = async (distribution, threshold, [forShares, forThreshold]) => [
+      sharesEdited && (await put("distribution", { distribution }, forShares)),
+      thresholdEdited &&
+        (await put("borrowing", { threshold }, forThreshold).catch((error) => {
+          if (sharesEdited) error.message = `The distribution was saved. As for the threshold, ${error.message}`;
+          throw error;
+        })),
+    ];
+    const done = await set(named(shares), value ? value / 100 : null, [latest, latest]);
+    const targets = names.map((name) => latest.servers[name]?.target ?? null);
     const saved = [
       sharesEdited && `Distribution of ${seats.feature} saved: ${names.map((name, at) => `${name} ${shares[at]}`).join(", ")}.`,
       thresholdEdited && `Borrowing threshold of ${seats.feature} ${value ? `set to ${value}%` : "reset to the default"}.`,
     ];
-    return {
-      message: saved.filter(Boolean).join(" "),
-      undo: () => set(hasDistribution ? named(now) : null, seats.borrowing.threshold),
-    };
+    return { message: saved.filter(Boolean).join(" "), undo: () => set(targets[0] === null ? null : named(targets), latest.borrowing.threshold, done) };
   };
   const left = seats.deployed - sum;
   const rest = left > 0 ? `, leaving ${formatNumber(left)} in the free pool` : "";
-  return html`<${ChangeForm} title=${`Distribution of ${seats.feature}`} submitLabel="Save" onConfirm=${onConfirm}>
+  return html`<${ChangeForm} title=${`Distribution of ${seats.feature}`} submitLabel="Save" preview=${preview} onConfirm=${onConfirm}>
     <p class="soft">
       ${hasDistribution ? "These are the servers' targets." : "No distribution is set, so these are the current allocations."} If you
       change them, unused seats move immediately, and the others when they are checked in. No client loses a seat.

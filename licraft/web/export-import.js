@@ -5,9 +5,8 @@ import { ChangeForm, openDialog, usePreview } from "./dialog.js";
 import { downloadJson } from "./download.js";
 import { capitalize, formatCount, formatDatesIn, formatList, formatTime } from "./format.js";
 import { html, useState } from "./library.js";
-import { parseLicenseText } from "./license-dialog.js";
+import { LicenseChanges } from "./license-dialog.js";
 import { PolicyWarnings, withPolicyNumber } from "./policy-editor.js";
-import { LoadStatus, useResource } from "./polling.js";
 import { pool } from "./state.js";
 import { showToast } from "./toast.js";
 
@@ -58,16 +57,18 @@ async function readFile(chosen) {
 function useImportPlan(file, installed) {
   const ready = file && installed.license && installed.policy;
   const next = (text) => withPolicyNumber(text, installed.policy.number + 1);
-  const policy = ready && file.policy && next(file.policy) !== next(installed.policy.text) && next(file.policy);
+  const policy = ready && file.policy && next(file.policy) !== next(installed.policy.text) && (installed.policy.number ? next(file.policy) : file.policy);
   const license = ready && file.license !== installed.license.text && file.license;
   const saved = ready && JSON.stringify(file.saved);
   // A pool that has never had a license can be restored from the file, including offline and booked
   // seats.
-  const restores = ready && !installed.license.sequence && file.saved.pool === pool.value.pool;
+  const restores = ready && license && !installed.license.sequence && file.saved.pool === pool.value.pool;
   const licensePreview = usePreview(license && "v1/license/preview", license);
   const unusable = !restores && licensePreview.result?.unusable;
   return {
     restores,
+    // Without its license, a restored pool could not grant seats.
+    refusal: restores && licensePreview.error && `Nothing can be imported until this pool accepts the file's license: ${licensePreview.error}`,
     settings: { ...usePreview(saved && "v1/saved/preview", saved), body: saved },
     policy: { ...usePreview(policy && "v1/policy/preview", JSON.stringify({ text: policy })), body: policy },
     license: { ...(unusable ? { error: unusable } : licensePreview), body: license },
@@ -75,12 +76,13 @@ function useImportPlan(file, installed) {
 }
 
 /** Apply an import in order: offline and booked seats, policy, license, and then the feature settings. */
-async function applyImport({ restores, settings, policy, license }, signal) {
+async function applyImport({ restores, settings, policy, license }, basedOn, signal) {
+  await apiRequest("v1/saved/preview", { method: "POST", body: settings.body, basedOn, ...LONG_TIMEOUT }); // Checks all parts for conflicts.
   let hasChanged = false;
   const put = async (part, body) => {
     if (hasChanged && signal.aborted) throw new ApiError(409, { detail: "The import was canceled after a part of the file had been imported." });
     try {
-      const response = await apiRequest(`v1/${part}`, { method: "PUT", body, ...LONG_TIMEOUT });
+      const response = await apiRequest(`v1/${part}`, { method: "PUT", body, basedOn: hasChanged && restores ? null : basedOn, signal, ...LONG_TIMEOUT });
       hasChanged = true;
       return response;
     } catch (error) {
@@ -98,35 +100,32 @@ async function applyImport({ restores, settings, policy, license }, signal) {
     policy.result && `policy ${policy.result.number}`,
     changes.length && formatCount(changes.length, "setting"),
   ].filter(Boolean);
-  const rest = left_out.length ? ` Skipped: ${formatList(left_out)}.` : "";
-  return { message: `Imported ${formatList(parts, 4) || "nothing"}.${rest}`, bad: Boolean(rest) };
+  const skipped = [license.error && `the license: ${license.error}`, policy.error && `the policy: ${policy.error}`, ...left_out].filter(Boolean);
+  return { message: `Imported ${formatList(parts, 4) || "nothing"}.`, notes: skipped.map((line) => `Skipped: ${line}`), bad: skipped.length > 0 };
 }
 
 function ImportDialog() {
   const [file, setFile] = useState(undefined);
-  const [license, policy] = ["license", "policy"].map((part) =>
-    useResource(`v1/${part}`, ({ kind }) => kind === "administration", { intervalMs: 60_000 }),
-  );
+  const [license, policy] = [usePreview("v1/license"), usePreview("v1/policy")];
   const plan = useImportPlan(file, { license: license.result, policy: policy.result });
   const tried = [plan.settings, plan.policy, plan.license].every((item) => !item.body || item.result || item.error);
   const result = tried && plan.settings.result;
   const changes = result && (plan.restores || result.changes.length > 0 || plan.policy.result || plan.license.result);
   const dangerous = plan.license.result?.fewer || plan.policy.result?.rules.some((rule) => rule.refused.length);
-  return html`<${ChangeForm} title="Import" submitLabel=${changes && "Import"} dangerous=${dangerous} onConfirm=${(_, signal) => applyImport(plan, signal)}>
+  return html`<${ChangeForm} title="Import" submitLabel=${changes && "Import"} dangerous=${dangerous} refusal=${plan.refusal || license.error || policy.error} onConfirm=${(_, signal) => applyImport(plan, license.result, signal)}>
     <label class="file editor">
       File exported from this web UI
       <input type="file" accept=".json,application/json" onChange=${async ({ target }) => setFile(target.files[0] && (await readFile(target.files[0])))} />
     </label>
-    <${LoadStatus} resource=${license} what="the installed license" quiet />
-    <${LoadStatus} resource=${policy} what="the installed policy" quiet />
     <div class="difference" role="status" tabindex="0">
       ${file === null && html`<p class="bad">This is not an export file. To restore a backup made by <code>licraft pool save</code>, use <code>licraft pool restore</code>.</p>`}
       ${file && !result && html`<p class=${plan.settings.error ? "bad" : "soft"}>${plan.settings.error || "Comparing the file with the pool…"}</p>`}
-      ${result && html`<${ImportPreview} file=${file} plan=${plan} changes=${changes} />`}
+      ${result && !plan.refusal && html`<${ImportPreview} file=${file} plan=${plan} changes=${changes} />`}
     </div>
     ${
       result &&
       plan.restores &&
+      !plan.refusal &&
       html`<label class="inline">
         <input type="checkbox" required />
         The exported pool's servers have been stopped for longer than its ttl, so no client still uses their seats
@@ -141,15 +140,15 @@ function ImportPreview({ file, plan: { restores, settings, policy, license }, ch
     all.slice(0, MAX_LINES).map((line) => html`<p class=${kind}>${capitalize(before + formatDatesIn(line))}</p>`),
     all.length > MAX_LINES && html`<p class=${kind}>And ${all.length - MAX_LINES} more.</p>`,
   ];
-  const codes = license.result && parseLicenseText(license.body).codes.length;
   return html`<h3>Pool ${file.saved.pool}, exported ${formatTime(file.saved.time, { withYear: true })}</h3>
     ${!changes && html`<p>Importing this file would change nothing.</p>`}
     ${restores && html`<p>This pool has no license yet. It will be restored from the file, including offline and booked seats.</p>`}
-    ${license.result && html`<p>The license file will be installed, with ${formatCount(codes, "code")}.</p>${renderLines(license.result.lines, "bad")}`}
+    <${LicenseChanges} kind="" preview=${license.result && { ...license.result, summary: `License: ${license.result.summary}` }} />
     ${policy.result && html`<p>The imported policy will replace the current one, as policy ${policy.result.number}.</p><${PolicyWarnings} result=${policy.result} />`}
     ${renderLines(lines, "")}
     ${license.error && html`<p class="wait">The license will not be imported: ${license.error}</p>`}
     ${policy.error && html`<p class="wait">The policy will not be imported: ${policy.error}</p>`}
     ${!file.policy && html`<p class="soft">The file contains no policy, so the current policy is kept.</p>`}
-    ${!restores && renderLines(left_out, "wait", license.result ? "Skipped unless the imported license provides it: " : "Skipped: ")}`;
+    ${!restores && renderLines(left_out, "wait", "Skipped: ")}
+    ${!restores && license.result && left_out.length > 0 && html`<p class="soft">Settings of features that the imported license provides are not skipped.</p>`}`;
 }

@@ -2,16 +2,17 @@
 
 import { apiRequest, canChange } from "./api.js";
 import { secondsSince } from "./clock.js";
-import { ChangeForm, openDialog } from "./dialog.js";
-import { formatCount, formatDatesIn, formatDuration, formatQuotesIn, formatTime } from "./format.js";
+import { ChangeForm, openDialog, usePreview } from "./dialog.js";
+import { capitalize, formatCount, formatDatesIn, formatDuration, formatQuotesIn, formatTime } from "./format.js";
 import { html, useState } from "./library.js";
+import { LicenseChanges } from "./license-dialog.js";
 import { pool } from "./state.js";
 import { showToast } from "./toast.js";
 
 /** A server allows a download 60 s. */
 const TIMEOUT_MS = 90_000;
 
-const post = (vendor, action, body) => apiRequest(`v1/license/updates/${encodeURIComponent(vendor)}/${action}`, { method: "POST", body, timeoutMs: TIMEOUT_MS });
+const post = (vendor, action, options) => apiRequest(`v1/license/updates/${encodeURIComponent(vendor)}/${action}`, { method: "POST", ...options, timeoutMs: TIMEOUT_MS });
 
 export function LicenseUpdates({ heading = "h3" }) {
   const { license_updates: vendors = [] } = pool.value;
@@ -32,7 +33,7 @@ function VendorLines({ vendor, url, checked_at: checkedAt, error, note, held }) 
     ${held.map(
       ({ feature, reason, rejected }) => html`<li><span class="wait">${rejected ? "Rejected" : "Held"} for <bdi>${feature}</bdi>: <bdi>${formatDatesIn(reason)}</bdi>.</span></li>`,
     )}
-    ${canChange() && waiting.length > 0 && html`<li><button onClick=${() => confirmAccept(vendor, waiting)}>Accept the held update</button></li>`}`;
+    ${canChange() && waiting.length > 0 && html`<li><button onClick=${() => openDialog(() => html`<${AcceptDialog} vendor=${vendor} />`)}>Accept the held update</button></li>`}`;
 }
 
 function CheckButton({ vendor }) {
@@ -40,8 +41,14 @@ function CheckButton({ vendor }) {
   const check = async () => {
     setBusy(true);
     try {
-      const { added, held } = await post(vendor, "refresh");
-      showToast({ message: added.length ? `Installed ${formatCount(added.length, "new code")}.` : held.length ? "An update is held." : "The license is up to date." });
+      const { added, held, note } = await post(vendor, "refresh");
+      const outcomes = [
+        added.length > 0 && `Installed ${formatCount(added.length, "new code")}.`,
+        held.some(({ rejected }) => !rejected) && "An update is held.",
+        held.some(({ rejected }) => rejected) && "An update was rejected.",
+        note && `${capitalize(note)}.`,
+      ];
+      showToast({ message: outcomes.filter(Boolean).join(" ") || "The license is up to date." });
     } catch (error) {
       showToast({ message: formatQuotesIn(error.message), bad: true });
     }
@@ -50,20 +57,17 @@ function CheckButton({ vendor }) {
   return html`<button class="end" aria-disabled=${busy} onClick=${busy ? null : check}>${busy ? "Checking…" : "Check now"}</button>`;
 }
 
-function confirmAccept(vendor, held) {
-  const accept = () => post(vendor, "accept", { codes: held.flatMap(({ codes }) => codes) });
-  const onConfirm = async () => {
-    const { added } = await accept().catch(async (error) => {
-      if (error.status !== 422) throw error;
-      await post(vendor, "refresh"); // Another server may have fetched the update.
-      return accept();
-    });
-    return { message: `Installed ${formatCount(added.length, "code")}.` };
-  };
-  openDialog(
-    () => html`<${ChangeForm} title="Accept the held update?" submitLabel="Install" dangerous onConfirm=${onConfirm}>
-      <ul class="losses bad">${held.map(({ feature, reason }) => html`<li><bdi>${feature}</bdi>: <bdi>${formatDatesIn(reason)}</bdi></li>`)}</ul>
-      <p>You can roll the license back afterward.</p>
-    <//>`,
-  );
+function AcceptDialog({ vendor }) {
+  const held = pool.value.license_updates?.find((each) => each.vendor === vendor)?.held.filter(({ rejected }) => !rejected) ?? [];
+  const body = JSON.stringify({ codes: held.flatMap(({ codes }) => codes) });
+  // Another server may have fetched the update.
+  const load = (action) => post(vendor, action, { body }).catch(() => post(vendor, "refresh").then(() => post(vendor, action, { body })));
+  const preview = usePreview(held.length > 0 && "preview", body, load);
+  const { result } = preview;
+  const onConfirm = async () => ({ message: `Installed ${formatCount((await post(vendor, "accept", { body, basedOn: result })).added.length, "code")}.` });
+  const reasons = held.map(({ feature, reason }) => `${feature}: ${reason}`).filter((reason) => !result?.lines.some((line) => line.startsWith(reason)));
+  return html`<${ChangeForm} title="Accept the held update?" submitLabel="Install" dangerous preview=${preview} refusal=${!held.length && "No update is held anymore."} onConfirm=${onConfirm}>
+    <${LicenseChanges} preview=${result && { ...result, lines: [...reasons, ...result.lines] }} />
+    <p>You can roll the license back afterward.</p>
+  <//>`;
 }

@@ -2,7 +2,7 @@
 
 import { currentAlerts, TOPICS } from "./alerts.js";
 import { apiRequest, canChange } from "./api.js";
-import { ChangeForm, openDialog } from "./dialog.js";
+import { ChangeForm, openDialog, openEditor } from "./dialog.js";
 import { formatDatesIn, formatList, formatTime } from "./format.js";
 import { html, useState } from "./library.js";
 import { LoadStatus, useResource } from "./polling.js";
@@ -22,9 +22,7 @@ export function Notifications() {
         resource.result &&
         html`<span class="orders">
           ${channels.length > 0 && html`<button onClick=${() => confirmTestNotification(server, channels, mail_to)}>Send a test</button>`}
-          <button aria-label="Edit notifications" onClick=${() => openDialog(() => html`<${NotificationsDialog} server=${server} channels=${channels} before=${{ muted, mail_to }} />`)}>
-            Edit
-          </button>
+          <button aria-label="Edit notifications" onClick=${() => openEditor("v1/notices", resource.result, NotificationsDialog)}>Edit</button>
         </span>`
       }
     </h2>
@@ -57,7 +55,8 @@ const hasEmailChannel = (channels) => channels.some(({ kind }) => kind === "mail
 const without = (all, some) => all.filter((item) => !some.includes(item));
 
 /** The dialog for choosing topics and additional recipients, with a preview of the changes. */
-function NotificationsDialog({ server, channels, before }) {
+function NotificationsDialog({ first: before, current, preview }) {
+  const { server, channels } = current;
   const [muted, setMuted] = useState(before.muted);
   const [typed, setTyped] = useState(before.mail_to.join(", "));
   const to = [...new Set(typed.split(/[\s,;]+/).filter(Boolean))];
@@ -70,15 +69,15 @@ function NotificationsDialog({ server, channels, before }) {
     ...without(to, before.mail_to).map((item) => `${item} will receive every notification by email.`),
     ...without(before.mail_to, to).map((item) => `${item} will be removed from the recipients.`),
   ];
-  const put = (body) => apiRequest("v1/pool", { method: "PUT", body });
+  const put = (body, basedOn) => apiRequest("v1/pool", { method: "PUT", body, basedOn });
   const onConfirm = async () => {
     // A setting that was not edited is not sent, because someone else may have changed it meanwhile.
     const edited = Object.entries({ muted, mail_to: to }).filter(([name, all]) => all.toSorted().join() !== before[name].toSorted().join());
-    await put(Object.fromEntries(edited));
-    return { message: "Notification settings saved.", undo: () => put(Object.fromEntries(edited.map(([name]) => [name, before[name]]))) };
+    const done = await put(Object.fromEntries(edited), current);
+    return { message: "Notification settings saved.", undo: () => put(Object.fromEntries(edited.map(([name]) => [name, current[name]])), done) };
   };
   const toggle = (topic) => setMuted(muted.includes(topic) ? without(muted, [topic]) : [...muted, topic]);
-  return html`<${ChangeForm} title="Notifications" submitLabel=${!wrong && effects.length > 0 && "Save"} onConfirm=${onConfirm}>
+  return html`<${ChangeForm} title="Notifications" submitLabel=${!wrong && effects.length > 0 && "Save"} preview=${preview} onConfirm=${onConfirm}>
     <fieldset class="topics">
       <legend>Send notifications for</legend>
       ${[...TOPICS].map(

@@ -1,9 +1,9 @@
 // The policy editor. Before installing, it shows which current holders the new policy would deny.
 
 import { apiRequest } from "./api.js";
-import { ChangeForm, dropDraft, openDialog, useDraft, usePreview } from "./dialog.js";
+import { ChangeForm, dropDraft, openDialog, openEditor, useDraft, usePreview } from "./dialog.js";
 import { formatCount, formatList } from "./format.js";
-import { html, useRef } from "./library.js";
+import { html, useEffect, useRef, useState } from "./library.js";
 import { pool } from "./state.js";
 
 const NUMBER_LINE = /^number:.*$/m;
@@ -26,12 +26,13 @@ export const withPolicyNumber = (text, number) =>
   NUMBER_LINE.test(text) ? text.replace(NUMBER_LINE, `number: ${number}`) : `number: ${number}\n${text}`;
 
 /** Install a policy. If it has LDAP groups, the server may first read the directory, which can take minutes. */
-function install(text, anyway) {
+function install(text, despiteWarnings, basedOn) {
   const timeoutMs = /^(?![ \t]*#).*\bldap["']?[ \t]*:/m.test(text) ? 300_000 : undefined;
-  return apiRequest("v1/policy", { method: "PUT", body: { text, anyway }, timeoutMs });
+  return apiRequest("v1/policy", { method: "PUT", body: { text, anyway: despiteWarnings }, timeoutMs, basedOn });
 }
 
-export const openPolicyEditor = (installed) => openDialog(() => html`<${PolicyEditor} installed=${installed} />`);
+export const openPolicyEditor = (installed) => openEditor("v1/policy", installed, PolicyEditor);
+export const openPolicyRollback = (earlier) => openDialog(() => html`<${RollbackDialog} ...${earlier} />`);
 
 const endsCheckouts = (rule) => /^(idle|max_time) /.test(rule);
 
@@ -59,38 +60,64 @@ function NumberedTextArea({ label, text, onInput }) {
   </div>`;
 }
 
-function PolicyEditor({ installed }) {
-  const first = installed.number ? withPolicyNumber(installed.text, installed.number + 1) : EXAMPLE;
-  const [text, setText] = useDraft("policy", first);
-  const { result, error } = usePreview("v1/policy/preview", JSON.stringify({ text }));
-  const hasWarnings = result?.doubts.length > 0;
-  const refusing = result?.rules.filter((rule) => rule.refused.length) ?? [];
+const DIFFERENCE_CLASSES = { "+": "added", "-": "bad", "@": "soft" };
+const listRefusing = (result) => result?.rules.filter((rule) => rule.refused.length) ?? [];
+const isRisky = (result) => result?.doubts.length > 0 || listRefusing(result).length > 0;
+const anyway = (result) => (result.doubts.length ? " anyway" : "");
+
+/** Present the server's preview of a policy: its effect on current holders, and the lines that it changes. */
+function PolicyEffects({ preview: { result, error } }) {
+  const refusing = listRefusing(result);
   const outcome = refusing.some(({ rule }) => endsCheckouts(rule))
     ? "Other current holders keep their seats."
     : "Current holders keep their seats, because rules apply only to new checkouts.";
-  const onConfirm = async () => {
-    const { number } = await install(text, hasWarnings);
-    dropDraft("policy");
-    const undo = () => install(withPolicyNumber(installed.text, number + 1), true);
-    return { message: `Policy ${number} is installed.`, undo };
-  };
-  const submitLabel =
-    result && text !== first && `Install policy ${result.number}${hasWarnings ? " anyway" : ""}`;
-  return html`<${ChangeForm} title="Edit policy" submitLabel=${submitLabel} dangerous=${hasWarnings || refusing.length > 0} onConfirm=${onConfirm}>
-    <${NumberedTextArea} label="New policy" text=${text} onInput=${setText} />
-    <div class="difference" role="status" tabindex="0">
-      ${!result && html`<p class=${error ? "bad" : "soft"}>${error || "Checking…"}</p>`}
-      ${result && html`<${PolicyWarnings} result=${result} />`}
-      ${
-        result &&
-        html`<p class="soft">
+  return html`<div class="difference" role="status" tabindex="0">
+    ${!result && html`<p class=${error ? "bad" : "soft"}>${error || "Checking…"}</p>`}
+    ${
+      result &&
+      html`<${PolicyWarnings} result=${result} />
+        <p class="soft">
           ${formatCount(result.rules.length, "rule")}.${" "}
           ${refusing.length ? outcome : "No current holder would be denied."}
           ${pool.value.sites > 0 && " Holders at sites were not checked."}
           ${result.missing.length > 0 && ` Could not check: ${formatList(result.missing)}.`}
-        </p>`
-      }
-    </div>
+          ${result.difference && " Compared with the installed policy:"}
+        </p>
+        <pre>${result.difference?.map((line) => html`<div class=${DIFFERENCE_CLASSES[line[0]]}>${line.startsWith("@@") ? line.replace(/^@@ -.*?\+(\d+).*/, "From line $1:").replaceAll("@@", "") : `${line[0]} ${line.slice(1)}`}</div>`)}</pre>`
+    }
+  </div>`;
+}
+
+function PolicyEditor({ first: opened, current: installed, preview: reloading }) {
+  const first = installed.number ? withPolicyNumber(installed.text, installed.number + 1) : EXAMPLE;
+  const [text, setText] = useDraft("policy", first);
+  const [isDraft] = useState(text !== first);
+  // A draft may outlive the policy from which it was made, so it keeps that policy's tag until a conflict is shown.
+  const [etag, setEtag] = useDraft("policy-etag");
+  useEffect(() => setEtag(text === first ? "" : (installed === opened && etag) || installed.etag || ""), [text === first, installed]);
+  const preview = usePreview("v1/policy/preview", JSON.stringify({ text }));
+  const { result } = preview;
+  const onConfirm = async () => {
+    const done = await install(text, result.doubts.length > 0, { etag });
+    for (const name of ["policy", "policy-etag"]) dropDraft(name);
+    return { message: `Policy ${done.number} is installed.`, undo: () => install(withPolicyNumber(installed.text, done.number + 1), true, done) };
+  };
+  const submitLabel = result && text !== first && `Install policy ${result.number}${anyway(result)}`;
+  return html`<${ChangeForm} title="Edit policy" submitLabel=${submitLabel} dangerous=${isRisky(result)} preview=${reloading} onConfirm=${onConfirm}>
+    <${NumberedTextArea} label=${isDraft && text !== first ? "New policy (your unsaved draft)" : "New policy"} text=${text} onInput=${setText} />
+    <${PolicyEffects} preview=${preview} />
     ${text !== first && html`<p><button type="button" onClick=${() => setText(first)}>Discard changes</button></p>`}
+  <//>`;
+}
+
+function RollbackDialog({ number, text }) {
+  const preview = usePreview("v1/policy/preview", JSON.stringify({ text }));
+  const { result } = preview;
+  const onConfirm = async () => {
+    const done = await apiRequest("v1/policy/rollback", { method: "POST", body: { to: number, anyway: result.doubts.length > 0 }, basedOn: result, timeoutMs: 300_000 });
+    return { message: `The rules of policy ${number} are installed again, as policy ${done.number}.` };
+  };
+  return html`<${ChangeForm} title="Roll back the policy" submitLabel=${result && `Roll back to policy ${number}${anyway(result)}`} dangerous=${isRisky(result)} onConfirm=${onConfirm}>
+    <${PolicyEffects} preview=${preview} />
   <//>`;
 }

@@ -1,17 +1,17 @@
 // The Policy view, and the list of rules that apply to one feature.
 
 import { canAudit, canChange, canSeeLicenseAndPolicy } from "./api.js";
-import { formatCount } from "./format.js";
+import { formatCount, formatTime } from "./format.js";
 import { html, useEffect } from "./library.js";
-import { openPolicyEditor } from "./policy-editor.js";
+import { openPolicyEditor, openPolicyRollback } from "./policy-editor.js";
 import { LoadStatus, useResource } from "./polling.js";
 import { view, viewUrl } from "./router.js";
 import { pool } from "./state.js";
 
 const POLL_MS = 60_000;
 
-export const usePolicy = () =>
-  useResource(canSeeLicenseAndPolicy() && "v1/policy", ({ kind }) => kind === "administration", { intervalMs: POLL_MS });
+export const usePolicy = (path = "v1/policy") =>
+  useResource(canSeeLicenseAndPolicy() && path, ({ kind }) => kind === "administration", { intervalMs: POLL_MS });
 
 export function FeatureRules({ name }) {
   const resource = useResource(`v1/features/${encodeURIComponent(name)}/rules`, ({ feature, kind }) =>
@@ -40,9 +40,10 @@ export function FeatureRules({ name }) {
     ${more > 0 && html`<p class="soft small">and ${formatCount(more, "more rule")}</p>`}${loadStatus}`;
 }
 
-/** Show the whole policy, highlighting the rules at the `lines` given in the URL. */
+/** Show the whole policy, or the earlier one that the URL has in `of`, highlighting the rules at its `lines`. */
 export function PolicyView() {
-  const resource = usePolicy();
+  const earlier = view.value.of;
+  const resource = usePolicy(earlier ? `v1/policy/history/${encodeURIComponent(earlier)}` : undefined);
   const { number, text = "" } = resource.result ?? {};
   const { parent } = pool.value;
   const lines = text.trimEnd().split("\n");
@@ -58,8 +59,9 @@ export function PolicyView() {
   }, [number, view.value.lines]);
   const editLabel = canChange() ? (number ? "Edit" : "Create policy") : "Preview a change";
   return html`<div class="heading">
-      <h1>${number ? `Policy ${number}` : "Policy"}</h1>
-      ${resource.result && canAudit() && !parent && html`<button onClick=${() => openPolicyEditor(resource.result)}>${editLabel}</button>`}
+      <h1>${number ? `${earlier ? "Earlier policy" : "Policy"} ${number}` : "Policy"}</h1>
+      ${resource.result && earlier && canChange() && html`<button onClick=${() => openPolicyRollback(resource.result)}>Roll back</button>`}
+      ${resource.result && !earlier && canAudit() && !parent && html`<button onClick=${() => openPolicyEditor(resource.result)}>${editLabel}</button>`}
     </div>
     <${LoadStatus} resource=${resource} what="the policy" />
     ${parent && html`<p class="soft">This site follows the policy of its parent pool ${parent}, where it can be edited.</p>`}
@@ -69,5 +71,22 @@ export function PolicyView() {
       html`<ol class="policy box">
         ${lines.map((line, at) => html`<li class=${marked.has(at + 1) && "marked"}>${line}</li>`)}
       </ol>`
-    }`;
+    }
+    ${canAudit() && !parent && html`<${History} />`}`;
+}
+
+function History() {
+  const policies = usePolicy("v1/policy/history").result?.policies ?? [];
+  if (policies.length < 2) return null;
+  return html`<section class="box side">
+    <h2>History</h2>
+    <ul class="lines license-history">
+      ${policies.map(
+        ({ number, installed_at: at, installed_by: by }, place) => html`<li key=${number}>
+          <a href=${viewUrl({ page: "policy", of: place ? number : "" })}>Policy ${number}${!place && " (installed)"}</a>
+          ${at && html`<span class="soft">${formatTime(at, { withYear: true })} <bdi>by ${by}</bdi></span>`}
+        </li>`,
+      )}
+    </ul>
+  </section>`;
 }

@@ -4,7 +4,7 @@ import { Administrators } from "./administrators.js";
 import { ADMINISTRATOR, apiRequest, canChange, identifyToken } from "./api.js";
 import { Contact } from "./contact.js";
 import { ConnectDesktops } from "./desktops.js";
-import { ChangeForm, NO_CHANGE, openDialog } from "./dialog.js";
+import { ChangeForm, NO_CHANGE, openEditor } from "./dialog.js";
 import { ExportImport } from "./export-import.js";
 import { html } from "./library.js";
 import { Notifications } from "./notifications.js";
@@ -20,7 +20,7 @@ const GUEST_LEVELS = [
   [{ public: true, public_names: true }, "seats, queues and denials, with names"],
 ];
 
-const guestLevel = () => (pool.value.public ? (pool.value.public_names ? 2 : 1) : 0);
+const guestLevel = (settings) => (settings.public ? (settings.public_names ? 2 : 1) : 0);
 
 export const Settings = () =>
   html`<h1 class="heading">Settings</h1>
@@ -43,7 +43,7 @@ function GuestAccess() {
   const applies = Boolean(resource.result) && !tokenless;
   return html`<h2>
       Guest access
-      ${applies && canChange() && html`<button aria-label="Edit guest access" onClick=${openGuestAccessDialog}>Edit</button>`}
+      ${applies && canChange() && html`<button aria-label="Edit guest access" onClick=${() => openEditor("v1/pool", pool.value, GuestAccessDialog)}>Edit</button>`}
     </h2>
     <${LoadStatus} resource=${resource} what="the access settings" />
     ${
@@ -53,28 +53,18 @@ function GuestAccess() {
         Guest access settings apply only after you configure tokens.
       </p>`
     }
-    ${applies && html`<p>Visitors without a token see ${GUEST_LEVELS[guestLevel()][1]}.</p>`}
+    ${applies && html`<p>Visitors without a token see ${GUEST_LEVELS[guestLevel(pool.value)][1]}.</p>`}
     <p class="small"><a href=${viewUrl({ wall: 1 })}>Wall display</a></p>`;
 }
 
-function openGuestAccessDialog() {
-  const before = guestLevel();
-  const put = (at) => apiRequest("v1/pool", { method: "PUT", body: GUEST_LEVELS[at][0] });
+function GuestAccessDialog({ first, current, preview }) {
+  const put = (at, basedOn) => apiRequest("v1/pool", { method: "PUT", body: GUEST_LEVELS[at][0], basedOn });
   const onConfirm = async ({ sees }) => {
-    if (Number(sees.value) === before) return NO_CHANGE;
-    await put(sees.value);
-    return {
-      message: `Visitors without a token now see ${GUEST_LEVELS[sees.value][1]}.`,
-      undo: () => put(before),
-    };
+    if (Number(sees.value) === guestLevel(current)) return NO_CHANGE;
+    const done = await put(sees.value, current);
+    return { message: `Visitors without a token now see ${GUEST_LEVELS[sees.value][1]}.`, undo: () => put(guestLevel(current), done) };
   };
-  openDialog(
-    () => html`<${ChangeForm} title="Visitors without a token see" submitLabel="Save" onConfirm=${onConfirm}>
-      ${GUEST_LEVELS.map(
-        ([, label], at) => html`<label class="inline">
-          <input type="radio" name="sees" value=${at} defaultChecked=${at === before} />${label}
-        </label>`,
-      )}
-    <//>`,
-  );
+  return html`<${ChangeForm} title="Visitors without a token see" submitLabel="Save" preview=${preview} onConfirm=${onConfirm}>
+    ${GUEST_LEVELS.map(([, label], at) => html`<label class="inline"><input type="radio" name="sees" value=${at} defaultChecked=${at === guestLevel(first)} />${label}</label>`)}
+  <//>`;
 }

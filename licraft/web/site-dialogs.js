@@ -1,7 +1,7 @@
 // Dialogs that add a site and change its limits.
 
 import { ApiError, apiRequest } from "./api.js";
-import { ChangeForm, NO_CHANGE, openDialog } from "./dialog.js";
+import { ChangeForm, NO_CHANGE, openDialog, openEditor } from "./dialog.js";
 import { downloadFile } from "./download.js";
 import { formatList } from "./format.js";
 import { html, useState } from "./library.js";
@@ -86,32 +86,34 @@ export function openAddSiteDialog(revoked) {
   );
 }
 
-export const openLimitsDialog = (site) => openDialog(() => html`<${LimitsDialog} site=${site} />`);
+export const openLimitsDialog = (name) => openEditor(sitePath(name), null, LimitsDialog);
 
-function LimitsDialog({ site: { name, defaults, limits } }) {
+function LimitsDialog({ first, current, preview }) {
+  const { name, limits } = first;
   const [feature, setFeature] = useState("");
   // The limits that were entered for the features that are not selected.
   const [entered, setEntered] = useState(new Map());
-  const before = (each) => (each ? (new Map(Object.entries(limits)).get(each) ?? {}) : defaults);
+  const before = (each, site = first) => (each ? (new Map(Object.entries(site.limits)).get(each) ?? {}) : site.defaults);
   const withSelected = (fields) => new Map(entered).set(feature, readLimits(fields));
   const select = ({ target }) => {
     setEntered(withSelected(target.form.elements));
     setFeature(target.value);
   };
-  const put = (changes, signal) => {
+  const put = (changes, basedOn, signal) => {
     const { "": forAll, ...features } = Object.fromEntries(changes);
-    return apiRequest(`${sitePath(name)}/limits`, { method: "PUT", body: { defaults: forAll, features }, signal });
+    return apiRequest(`${sitePath(name)}/limits`, { method: "PUT", body: { defaults: forAll, features }, basedOn, signal });
   };
   const onConfirm = async (fields, signal) => {
     const changes = [...withSelected(fields)].filter(([each, values]) => Object.entries(values).some(([limit, value]) => value !== (before(each)[limit] ?? null)));
     if (!changes.length) return NO_CHANGE;
     for (const [, values] of changes) checkLimits(values);
     const known = await listExceptions(name);
-    const notes = await listNewExceptions(name, (await put(changes, signal)).index, known);
+    const done = await put(changes, current, signal);
+    const notes = await listNewExceptions(name, done.index, known);
     const which = changes.some(([each]) => each) ? ` for ${formatList(changes.map(([each]) => each || "all features"))}` : "";
-    return { message: `Changed the limits of ${name}${which}.`, notes, undo: () => put(changes.map(([each]) => [each, before(each)])) };
+    return { message: `Changed the limits of ${name}${which}.`, notes, undo: () => put(changes.map(([each]) => [each, before(each, current)]), done) };
   };
-  return html`<${ChangeForm} title=${`Limits of ${name}`} submitLabel="Save" onConfirm=${onConfirm}>
+  return html`<${ChangeForm} title=${`Limits of ${name}`} submitLabel="Save" preview=${preview} onConfirm=${onConfirm}>
     <label>
       Feature
       <select value=${feature} onChange=${select}>

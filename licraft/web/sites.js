@@ -2,7 +2,7 @@
 // and a summary on the overview.
 
 import { apiRequest, canChange, canSeeLicenseAndPolicy } from "./api.js";
-import { ChangeForm, openDialog } from "./dialog.js";
+import { ChangeForm, openEditor } from "./dialog.js";
 import { capitalize, formatCount, formatDuration, formatList, formatNumber, formatTime } from "./format.js";
 import { html, useMemo, useState } from "./library.js";
 import { LoadStatus, useResource } from "./polling.js";
@@ -112,10 +112,10 @@ function SiteDetails({ site }) {
     ${
       canChange() &&
       html`<p class="orders">
-        <button onClick=${() => openLimitsDialog(site)}>Edit limits</button>
+        <button onClick=${() => openLimitsDialog(name)}>Edit limits</button>
         ${state === "revoked" && html`<button onClick=${() => openAddSiteDialog(site)}>New site file</button>`}
         ${state !== "revoked" && html`<button onClick=${() => confirmRevoke(name)}>Revoke credential</button>`}
-        ${holds ? html`<button onClick=${() => confirmWriteOff(site)}>Write off</button>` : html`<button onClick=${() => confirmRemove(name)}>Remove</button>`}
+        ${holds ? html`<button onClick=${() => openEditor(sitePath(name), null, WriteOffDialog)}>Write off</button>` : html`<button onClick=${() => confirmRemove(name)}>Remove</button>`}
       </p>`
     }
   </section>`;
@@ -177,40 +177,37 @@ const Restrictions = ({ title, all }) =>
     </ul>
   </section>`;
 
-function confirmRevoke(name) {
-  const onConfirm = () => apiRequest(`${sitePath(name)}/credential`, { method: "DELETE" }).then(() => ({ message: `Revoked the credential of ${name}.` }));
-  openDialog(
-    () => html`<${ChangeForm} title=${`Revoke the credential of ${name}?`} submitLabel="Revoke" dangerous onConfirm=${onConfirm}>
-      <p>The site keeps its seats until its lease ends, and then its users lose them. To connect it again, it needs a new site file.</p>
-    <//>`,
-  );
+function confirmDelete(name, part, { title, submitLabel, text, message }) {
+  const send = (basedOn) => apiRequest(sitePath(name) + part, { method: "DELETE", basedOn }).then(() => ({ message }));
+  openEditor(sitePath(name), null, ({ current, preview }) =>
+    html`<${ChangeForm} title=${title} submitLabel=${submitLabel} dangerous preview=${preview} onConfirm=${() => send(current)}><p>${text}</p><//>`);
 }
 
-function confirmWriteOff({ name, state, features, withheld_until: withheldUntil }) {
-  const hasEarlier = features.some((each) => each.earlier);
+const confirmRevoke = (name) =>
+  confirmDelete(name, "/credential", {
+    title: `Revoke the credential of ${name}?`,
+    submitLabel: "Revoke",
+    text: "The site keeps its seats until its lease ends, and then its users lose them. To connect it again, it needs a new site file.",
+    message: `Revoked the credential of ${name}.`,
+  });
+
+const confirmRemove = (name) =>
+  confirmDelete(name, "", { title: `Remove the site ${name}?`, submitLabel: "Remove", text: "Its limits are deleted, and its credential stops working.", message: `Removed the site ${name}.` });
+
+function WriteOffDialog({ current, preview }) {
+  const { name, state, features, withheld_until: withheldUntil } = current;
   const until = [withheldUntil, ...features.flatMap((each) => [each.until, each.earlier_until])].filter(Boolean).sort().at(-1);
   const onConfirm = async ({ earlier }) => {
-    const { freed, protected: kept = [] } = await apiRequest(`${sitePath(name)}/write-off`, { method: "POST", body: { earlier: Boolean(earlier?.checked) } });
+    const { freed, protected: kept = [] } = await apiRequest(`${sitePath(name)}/write-off`, { method: "POST", body: { earlier: Boolean(earlier?.checked) }, basedOn: current });
     const rest = kept.length ? ` The vendor forbids it for seats of ${formatList(kept)}, which stay leased.` : "";
     return { message: `Wrote off ${formatCount(freed, "seat")} of ${name}.${rest}` };
   };
-  openDialog(
-    () => html`<${ChangeForm} title=${`Write off the seats of ${name}?`} submitLabel="Write off" dangerous onConfirm=${onConfirm}>
-      <p>
-        Do this only if the site's servers are lost. The seats become available immediately. If those servers are still
-        running, they can use the same seats until ${formatTime(until)}, so usage may exceed your license.
-      </p>
-      ${state === "connected" && html`<p class="wait">${name} is connected.</p>`}
-      ${hasEarlier && html`<label class="inline"><input type="checkbox" name="earlier" defaultChecked />Only the seats of its earlier pool</label>`}
-    <//>`,
-  );
-}
-
-function confirmRemove(name) {
-  const onConfirm = () => apiRequest(sitePath(name), { method: "DELETE" }).then(() => ({ message: `Removed the site ${name}.` }));
-  openDialog(
-    () => html`<${ChangeForm} title=${`Remove the site ${name}?`} submitLabel="Remove" dangerous onConfirm=${onConfirm}>
-      <p>Its limits are deleted, and its credential stops working.</p>
-    <//>`,
-  );
+  return html`<${ChangeForm} title=${`Write off the seats of ${name}?`} submitLabel="Write off" dangerous preview=${preview} onConfirm=${onConfirm}>
+    <p>
+      Do this only if the site's servers are lost. The seats become available immediately. If those servers are still
+      running, they can use the same seats until ${formatTime(until)}, so usage may exceed your license.
+    </p>
+    ${state === "connected" && html`<p class="wait">${name} is connected.</p>`}
+    ${features.some((each) => each.earlier) && html`<label class="inline"><input type="checkbox" name="earlier" defaultChecked />Only the seats of its earlier pool</label>`}
+  <//>`;
 }

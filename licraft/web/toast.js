@@ -33,7 +33,7 @@ export function Toast() {
     dismiss();
     undo().then(
       () => showToast({ message: "Change undone." }, back),
-      (error) => showToast({ message: `Undo failed: ${describeError(error)}`, undo, bad: true }, back),
+      (error) => showToast({ message: `Undo failed: ${describeError(error)}`, undo: error.status !== 412 && undo, bad: true }, back),
     );
   };
   return html`<div class=${message ? "done" : "unseen"}>

@@ -45,6 +45,7 @@ GO_ON_OPTIONS = {"--yes", "--force", "--anyway", "--replace", "--overwrite", "--
 LICENSES = "integration/licenses/test_pool_vendors.py::test_"
 WRONG_FILE = f"{LICENSES}a_wrong_file_is_refused_unless_forced_and_rolled_back_with_one_command"
 ENDING = f"{LICENSES}commands_name_the_checkouts_that_they_would_end_and_need_confirmation"
+POLICY_ROLLBACK = "integration/licenses/test_policy_history.py::test_a_rollback_is_confirmed"
 SAFEGUARDS = "unit/cli/arguments/test_cli_safeguards.py::test_"
 SECRETS = "integration/security/test_printed_secrets.py::test_a_redirected_token_is_private"
 SITES = "integration/sites/test_site_commands.py::test_"
@@ -186,6 +187,7 @@ RISKS = {
     "policy check": [READS],
     "policy diff": [READS],
     "policy groups": [READS],
+    "policy history": [READS],
     "policy import": [Safe("prints a policy, and installs nothing")],
     "policy install": [
         Refuses("end checkouts", "--yes", ENDING),
@@ -194,6 +196,10 @@ RISKS = {
             "--anyway",
             f"{LICENSES}a_policy_that_only_allows_is_installed_only_anyway",
         ),
+    ],
+    "policy rollback": [
+        Refuses("end checkouts", "--yes", POLICY_ROLLBACK),
+        Refuses("install a likely mistake", "--anyway", POLICY_ROLLBACK),
     ],
     "policy show": [READS],
     "policy sync": [Safe("follows the directory; a suspicious loss needs --accept GROUP")],

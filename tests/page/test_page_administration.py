@@ -217,7 +217,7 @@ def test_an_import_is_previewed_before_it_is_applied(open_ui, pool, tmp_path):
     click_buttons(page, "Cancel")
 
 
-@pytest.mark.browser_errors(OUTAGE)
+@pytest.mark.browser_errors(OUTAGE, "422 POST /v1/license/preview")
 def test_a_new_pool_is_restored_from_an_export_with_its_offline_seats(
     open_ui, browser, pool, tmp_path
 ):
@@ -229,6 +229,15 @@ def test_a_new_pool_is_restored_from_an_export_with_its_offline_seats(
     new = ServerPool(tmp_path / "new", 1, lease_s=2.0, ttl_s=600.0)
     pages = BrowserPages(browser, new)
     try:
+        new.start()
+        new.wait_ready(within_s=60.0)
+        page = pages.open_separate("#/settings")
+        click_buttons(page, "Import")
+        choose_import_file(page, file)
+        expect(page.locator(".refusal")).to_contain_text("vendor_keys")
+        expect(page.locator("dialog .buttons button")).to_have_text(["Cancel"])
+        pages.close_separate()
+        new.stop("alpha")
         (new.directory / "vendor.pub").write_bytes((pool.directory / "vendor.pub").read_bytes())
         new.start()
         new.wait_ready(within_s=60.0)

@@ -49,11 +49,12 @@ ROUTES: tuple[Route, ...] = (
         path="/v1/saved/preview",
         access=AccessLevel.ADMIN,
         summary="List the settings in which a backup differs from this pool",
+        details="If-Match also fails if the license or the policy has changed.",
         handler=lambda server, body, _: server.admin.settings_restorer.preview(body),
         request=SavedPool,
         responses={200: SettingChanges},
         problems={503: (DenialCode.NO_QUORUM,)},
-        has_etag=True,
+        parameters=(IF_MATCH,),
     ),
     RouteWithBody(
         name="import_settings",

@@ -227,6 +227,23 @@ ROUTES: tuple[Route, ...] = (
         parameters=(_VENDOR_PARAMETER,),
     ),
     RouteWithBody(
+        name="preview_license_update",
+        method="POST",
+        path="/v1/license/updates/{vendor}/preview",
+        access=AccessLevel.ADMIN,
+        summary="Preview the installation of the vendor's codes that this server holds",
+        handler=wrap_with_site_refresh(
+            lambda server, body, parameters: server.admin.license_updates.preview(
+                parameters["vendor"], body, _make_holder_lister(server)
+            )
+        ),
+        request=AcceptRequest,
+        responses={200: LicensePreview},
+        problems={422: (DenialCode.INVALID_LICENSE,), 503: (DenialCode.NO_QUORUM,)},
+        parameters=(_VENDOR_PARAMETER,),
+        has_etag=True,
+    ),
+    RouteWithBody(
         name="accept_license_update",
         method="POST",
         path="/v1/license/updates/{vendor}/accept",

@@ -1,13 +1,20 @@
-"""Routes that show, preview and install the access policy, and synchronize its LDAP groups."""
+"""Routes that show, install and restore the access policy, and synchronize its LDAP groups."""
 
 from typing import Any
 
 from licraft.api.access import AccessLevel
-from licraft.api.route_declaration import IF_MATCH, Route, RouteWithBody
-from licraft.api.routes.common import INDEX, NOT_COMMITTED, wrap_with_log_index_wait
+from licraft.api.route_declaration import IF_MATCH, Parameter, Route, RouteWithBody
+from licraft.api.routes.common import INDEX, NOT_COMMITTED, Number, wrap_with_log_index_wait
 from licraft.core.command_outcomes import DenialCode
 from licraft.schema.ldap_groups import LdapGroupList, LdapMemberList, LdapSyncRequest
-from licraft.schema.policies import PolicyDocument, PolicyInstalled, PolicyPreview, PolicyRequest
+from licraft.schema.policies import (
+    PolicyDocument,
+    PolicyHistory,
+    PolicyInstalled,
+    PolicyPreview,
+    PolicyRequest,
+    PolicyRollbackRequest,
+)
 
 ROUTES: tuple[Route, ...] = (
     Route(
@@ -45,6 +52,47 @@ ROUTES: tuple[Route, ...] = (
         responses={200: PolicyPreview},
         problems={409: (DenialCode.INVALID_REQUEST,), 503: (DenialCode.NO_QUORUM,)},
         has_etag=True,
+    ),
+    Route(
+        name="policy_history",
+        method="GET",
+        path="/v1/policy/history",
+        access=AccessLevel.ADMIN,
+        summary="List the installed policy and the earlier ones",
+        handler=lambda server, *_: server.admin.change_handlers.policy_history.list_policies(),
+        responses={200: PolicyHistory},
+        problems={},
+        has_etag=True,
+    ),
+    Route(
+        name="past_policy",
+        method="GET",
+        path="/v1/policy/history/{number}",
+        access=AccessLevel.ADMIN,
+        summary="Get an earlier policy",
+        handler=lambda server, _, params: server.admin.change_handlers.policy_history.get_policy(
+            int(params["number"])
+        ),
+        responses={200: PolicyDocument},
+        problems={404: (DenialCode.NOT_FOUND,)},
+        parameters=(Parameter("number", "path", Number, "The policy's number", "3"),),
+        has_etag=True,
+    ),
+    RouteWithBody(
+        name="roll_back_policy",
+        method="POST",
+        path="/v1/policy/rollback",
+        access=AccessLevel.ADMIN,
+        summary="Install an earlier policy again, under the next number; idempotent",
+        handler=lambda server, body, _: server.admin.change_handlers.policy_history.roll_back(body),
+        request=PolicyRollbackRequest,
+        responses={200: PolicyInstalled},
+        problems={
+            404: (DenialCode.NOT_FOUND,),
+            409: (DenialCode.INVALID_REQUEST,),
+            **NOT_COMMITTED,
+        },
+        parameters=(IF_MATCH,),
     ),
     Route(
         name="ldap_groups",
@@ -97,6 +145,10 @@ EXAMPLES: dict[str, Any] = {
     },
     "LdapMemberList": {"members": {"cad designers": ["ann", "bob"]}},
     "LdapSyncRequest": {"accept": ["cad designers"]},
+    "PolicyHistory": {
+        "policies": [{"number": 4, "installed_at": "2026-11-21T12:00:00Z", "installed_by": "erika"}]
+    },
+    "PolicyRollbackRequest": {"to": 3},
     "PolicyPreview": {
         "number": 4,
         "doubts": [],

@@ -23,9 +23,12 @@ from licraft.schema.administrators import (
 from licraft.schema.ldap_groups import LdapGroupList, LdapMemberList, LdapSyncRequest
 from licraft.schema.policies import (
     PolicyDocument,
+    PolicyHistory,
     PolicyInstalled,
     PolicyPreview,
     PolicyRequest,
+    PolicyRollbackRequest,
+    PolicyVersion,
     RuleList,
 )
 
@@ -68,6 +71,22 @@ class AsyncAccessMethods(AsyncMethodsBase):
         is_slow = bool(_LDAP_KEY.search(text))
         return await self._send_mutating_request(
             "POST", "/v1/policy/preview", PolicyPreview, request, is_slow=is_slow
+        )
+
+    async def policy_history(self) -> list[PolicyVersion]:
+        """List the installed and the earlier policies, newest first. Requires the admin token."""
+        return (await self._send_request("GET", "/v1/policy/history", PolicyHistory)).policies
+
+    async def past_policy(self, number: int) -> PolicyDocument:
+        """Return a policy from `policy_history`. Raises Denied if the pool does not have it."""
+        path = build_path("policy", "history", str(number))
+        return await self._send_request("GET", path, PolicyDocument)
+
+    async def roll_back_policy(self, to: int, *, anyway: bool = False) -> PolicyInstalled:
+        """Install the earlier policy `to` again, under the next number. See `install_policy`."""
+        request = PolicyRollbackRequest(to, anyway)
+        return await self._send_mutating_request(
+            "POST", "/v1/policy/rollback", PolicyInstalled, request, is_slow=True
         )
 
     async def ldap_groups(self) -> LdapGroupList:
@@ -125,6 +144,9 @@ class AccessMethods(MethodsBase):
     rules = make_blocking(AsyncAccessMethods.rules)
     install_policy = make_blocking(AsyncAccessMethods.install_policy)
     preview_policy = make_blocking(AsyncAccessMethods.preview_policy)
+    policy_history = make_blocking(AsyncAccessMethods.policy_history)
+    past_policy = make_blocking(AsyncAccessMethods.past_policy)
+    roll_back_policy = make_blocking(AsyncAccessMethods.roll_back_policy)
     ldap_groups = make_blocking(AsyncAccessMethods.ldap_groups)
     ldap_members = make_blocking(AsyncAccessMethods.ldap_members)
     sync_ldap_groups = make_blocking(AsyncAccessMethods.sync_ldap_groups)

@@ -135,6 +135,12 @@ class AsyncLicenseMethods(AsyncMethodsBase):
         path = build_path("license", "updates", vendor, "refresh")
         return await self._send_request("POST", path, UpdateResult, changes=True, is_slow=True)
 
+    async def preview_license_update(self, vendor: str, codes: Sequence[str]) -> LicensePreview:
+        """Report what `accept_license_update` would change, or raise its error."""
+        path = build_path("license", "updates", vendor, "preview")
+        request = AcceptRequest(list(codes))
+        return await self._send_mutating_request("POST", path, LicensePreview, request)
+
     async def accept_license_update(self, vendor: str, codes: Sequence[str]) -> UpdateResult:
         """Install the held codes with these IDs, which the responding server has already fetched.
 
@@ -177,6 +183,7 @@ class LicenseMethods(MethodsBase):
     license_updates = make_blocking(AsyncLicenseMethods.license_updates)
     apply_license_update = make_blocking(AsyncLicenseMethods.apply_license_update)
     refresh_license_update = make_blocking(AsyncLicenseMethods.refresh_license_update)
+    preview_license_update = make_blocking(AsyncLicenseMethods.preview_license_update)
     accept_license_update = make_blocking(AsyncLicenseMethods.accept_license_update)
     named_users = make_blocking(AsyncLicenseMethods.named_users)
     add_named_user = make_blocking(AsyncLicenseMethods.add_named_user)

@@ -4,7 +4,7 @@ A backup contains each feature's settings and the seats held for offline use and
 offline machine may still be using its seats after all servers are lost, so a restored pool must not
 grant them again. The license file and the policy are stored separately, and a restore installs them
 like any new license or policy. The members of LDAP groups are included, so that a restore does not
-depend on the directory, and so are the named users and the sites. A site's own backup has
+depend on the directory, and so are earlier policies, named users and sites. A site's own backup has
 its connection to the parent, but no lease. `core.backup_parts` splits a large backup into parts.
 """
 
@@ -80,6 +80,7 @@ def extract_backup(state: PoolState) -> PoolState:
         public_names=state.public_names,
         muted=state.muted,
         mail_to=state.mail_to,
+        past_policies=dict(state.past_policies),
         old_ca_expires=state.old_ca_expires,
         ldap=LdapState(dict(state.ldap.groups), 0, state.ldap.synced_s, state.ldap.interval_s),
         named_users={

@@ -11,6 +11,11 @@ from licraft.core.state_version import added_in_version
 
 _COUNTS_BY_RULE_SINCE = 5
 """The state version from which rules on one line have separate quota counters."""
+HISTORY_SINCE = 9
+"""The first state version that remembers past policies."""
+MAX_PAST_POLICIES = 100
+MAX_HISTORY_CHARS = 512 * 1024
+"""Every snapshot and backup contains the past policies."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,6 +65,23 @@ class PolicyFile:
 
 
 NO_POLICY = PolicyFile()
+
+
+@dataclass(frozen=True, slots=True)
+class PastPolicy:
+    """A policy's text, and when and by whom it was installed. Both are empty if unknown."""
+
+    text: str
+    time: str = ""
+    who: str = ""
+
+
+def trim_history(policies: dict[int, PastPolicy]) -> None:
+    """Drop the oldest policies beyond the limits. The latest one is kept whatever its size."""
+    while len(policies) > MAX_PAST_POLICIES or (
+        len(policies) > 1 and sum(len(each.text) for each in policies.values()) > MAX_HISTORY_CHARS
+    ):
+        del policies[next(iter(policies))]
 
 
 def _matches_feature(name: str, feature: str) -> bool:

@@ -19,7 +19,7 @@ from licraft.core.pool.alerts import TrackedAlert
 from licraft.core.pool.audit import AuditTail
 from licraft.core.pool.flap_damping import is_flapping
 from licraft.core.pool.ldap_groups import LdapLogin, LdapState
-from licraft.core.pool.policy import NO_POLICY, PolicyFile
+from licraft.core.pool.policy import NO_POLICY, PastPolicy, PolicyFile
 from licraft.core.pool.revisions import Revisions
 from licraft.core.prices import ProductUse
 from licraft.core.seats.allocation_table import AllocationTable
@@ -345,6 +345,8 @@ class PoolState:
     backups_expected_since_s: int = field(default=0, metadata=added_in_version(6))
     """When the current interval began: at the last backup, or when backups were scheduled."""
     revisions: Revisions = field(default_factory=Revisions, metadata=added_in_version(9))
+    past_policies: dict[int, PastPolicy] = field(default_factory=dict, metadata=added_in_version(9))
+    """The replaced policies by number, oldest first."""
 
     @property
     def instances(self) -> tuple[PoolInstance, ...]:

@@ -14,9 +14,11 @@ from licraft.core.command_outcomes import (
 from licraft.core.log.commands import InstallPolicy, SyncLdapGroups
 from licraft.core.log.events import Event, PolicyChanged
 from licraft.core.pool.ldap_groups import LdapState
+from licraft.core.pool.policy import HISTORY_SINCE, PastPolicy, trim_history
 from licraft.core.pool.state import PoolState
 from licraft.core.rules import licenses, sites
 from licraft.core.rules.ldap_groups import apply_ldap_sync, is_fully_staged
+from licraft.core.rules.preconditions import POLICY
 from licraft.core.rules.registry import rule_for
 
 
@@ -36,6 +38,10 @@ def install_policy(state: PoolState, command: InstallPolicy, events: list[Event]
         return refused_outcome(DenialCode.STALE_SEQUENCE, old.number)
     if not _install_ldap_groups(state, command):
         return NO_EFFECT
+    if old.number and state.version >= HISTORY_SINCE:
+        state.past_policies.pop(old.number, None)  # A restored pool may reuse a number.
+        state.past_policies[old.number] = describe_installed_policy(state)
+        trim_history(state.past_policies)
     state.policy = new.installed_in(state.version)
     state.quotas = state.quotas.copy_for_new_policy(
         new.number if command.counts else 0, state.index
@@ -45,6 +51,13 @@ def install_policy(state: PoolState, command: InstallPolicy, events: list[Event]
     if old.overdraft != new.overdraft and state.license.sequence:
         licenses.sync_seats_with_license(state, events)
     return CommandOutcome(CommandEffect.DONE, new.number)
+
+
+def describe_installed_policy(state: PoolState) -> PastPolicy:
+    """Return the installed policy as an entry of the history."""
+    revision = state.revisions.latest.get(POLICY)
+    text = state.policy.text
+    return PastPolicy(text, revision.time, revision.who) if revision else PastPolicy(text)
 
 
 def _install_ldap_groups(state: PoolState, command: InstallPolicy) -> bool:

@@ -34,6 +34,8 @@ from licraft.core.log.commands import (
 from licraft.core.pool.revisions import Revision
 from licraft.core.pool.state import PoolState
 
+POLICY = "the policy"
+
 
 @dataclass(frozen=True, slots=True)
 class Conflict:
@@ -73,7 +75,7 @@ def read_subjects(state: PoolState, command: Command) -> dict[str, str]:
         case InstallLicense():
             return {"the license": f"file {state.license.sequence}"}
         case InstallPolicy():
-            return {"the policy": f"policy {state.policy.number}"}
+            return {POLICY: f"policy {state.policy.number}"}
         case SetPool():
             return _read_settings(state, command)
         case SetLeaderPriority():

@@ -21,6 +21,7 @@ from licraft.core.pool.backup import (
     extract_backup,
 )
 from licraft.core.pool.invariants import check_invariants
+from licraft.core.pool.policy import HISTORY_SINCE, trim_history
 from licraft.core.pool.state import GRACE_UPGRADE_SINCE, JOB_GRACE_SINCE, PoolInstance, PoolState
 from licraft.core.rules.job_steps import record_activity
 from licraft.core.rules.membership import MAX_SERVERS, replace_priority
@@ -83,6 +84,7 @@ def restore_pool(state: PoolState, command: RestorePool, events: list[Event]) ->
     state.editions = command.saved.editions  # Later parts may refer to them.
     state.restored = saved_s, state.time_s
     state.is_new = False
+    _restore_past_policies(state, saved)
     if state.version >= RestorePart.SINCE:
         state.ancestors = _select_ancestors(state, saved)
         # A policy that is installed already keeps its groups.
@@ -168,9 +170,16 @@ def restore_backup_part(
         state.ldap.revision = state.index
     _restore_named_users(state, part)
     restore_sites(state, part.sites)
+    _restore_past_policies(state, part)
     state.restore_parts = command.left
     events += map(AllocationsChanged, changed)
     return DONE
+
+
+def _restore_past_policies(state: PoolState, saved_state: PoolState) -> None:
+    if state.version >= HISTORY_SINCE:
+        state.past_policies |= saved_state.past_policies
+        trim_history(state.past_policies)
 
 
 def _restore_named_users(state: PoolState, saved_state: PoolState) -> None:

@@ -49,6 +49,7 @@ from licraft.server.license.merge import (
     FileComparison,
     append_license_codes,
     compare_with_installed,
+    describe_merge,
     explain_unusable_file,
     is_addition,
     merge_file,
@@ -231,7 +232,7 @@ class LicenseManager:
 
     async def roll_back(self, to: int) -> int:
         """Install the codes of the pool's earlier file `to`, and return the new sequence number."""
-        return await self.update_installed_file(partial(self._restore_earlier_file, to=to))
+        return await self.update_installed_file(partial(self._restore_earlier_file, to=to), to)
 
     def _restore_earlier_file(self, installed: LicenseFile, to: int) -> LicenseFile:
         texts = self.state.past_licenses.texts
@@ -276,15 +277,16 @@ class LicenseManager:
         Raise `LicenseError` if the installation would be rejected even with `force`.
         """
         self.reject_if_site()
-        return await self._check_plan(await asyncio.to_thread(self._merge_text, text, alone))
+        return await self.check_plan(await asyncio.to_thread(self._merge_text, text, alone))
 
     async def plan_rollback(self, to: int) -> PlannedLicense:
         """Return the result of `roll_back`, and change nothing."""
         self.reject_if_site()
         file = await asyncio.to_thread(self._restore_earlier_file, self.state.license, to)
-        return await self._check_plan(PlannedLicense(file))
+        return await self.check_plan(PlannedLicense(file, summary=f"Changes back to file {to}"))
 
-    async def _check_plan(self, plan: PlannedLicense) -> PlannedLicense:
+    async def check_plan(self, plan: PlannedLicense) -> PlannedLicense:
+        """Complete a plan. Raise `LicenseError` if its file would be rejected."""
         installed = self.state.license
         if plan.file.sequence <= installed.sequence and not plan.file.says_the_same(installed):
             raise _stale_file_error(plan.file, installed.sequence)
@@ -318,7 +320,11 @@ class LicenseManager:
             return PlannedLicense(self._merge_codes_text(state.license, text), "code")
         file = self._read_file(text)
         merged = self._merge_file(state.license, file, alone)
-        return PlannedLicense(merged, unusable=explain_unusable_file(file, merged, state))
+        plan = PlannedLicense(merged, unusable=explain_unusable_file(file, merged, state))
+        if not alone and is_addition(file, state.license):
+            return plan
+        summary = describe_merge(state.license, file, merged, self._keys)
+        return replace(plan, summary=summary, vendor_sequence=file.sequence)
 
     def _merge_file(self, installed: LicenseFile, file: LicenseFile, alone: bool) -> LicenseFile:
         if alone or not is_addition(file, installed):
@@ -359,7 +365,9 @@ class LicenseManager:
             return installed
         return append_license_codes(installed, new, self.state.pool, self._keys, sequence=sequence)
 
-    async def update_installed_file(self, update: Callable[[LicenseFile], LicenseFile]) -> int:
+    async def update_installed_file(
+        self, update: Callable[[LicenseFile], LicenseFile], rollback_to: int | None = None
+    ) -> int:
         """Apply `update` to the pool's license file, and return the new sequence number.
 
         The commit is a compare-and-set, and is retried if the pool's file changed in the meantime.
@@ -373,7 +381,9 @@ class LicenseManager:
                     return installed.sequence
                 await asyncio.to_thread(reject_license_faults, file, self.state)
                 short = await asyncio.to_thread(pack_license, file)
-                outcome = await self._commit_install(InstallLicense(short, installed.sequence))
+                outcome = await self._commit_install(
+                    InstallLicense(short, installed.sequence, rollback_to)
+                )
                 if outcome.effect is not CommandEffect.NONE:
                     return _installed_sequence_or_raise(file, outcome)
         raise NotExecuted(

@@ -109,6 +109,21 @@ def merge_file(
     )
 
 
+def describe_merge(
+    installed: LicenseFile, file: LicenseFile, merged: LicenseFile, keys: Sequence[VendorPublicKey]
+) -> str:
+    """Say which part of the installed license a vendor's `file` replaces."""
+    name = f"File {file.sequence}"
+    if not installed.sequence:
+        return f"{name} contains"
+    own = {vendor_of(code, keys) for code in file.codes}
+    if all(vendor_of(code, keys) in own for code in merged.codes):
+        return f"{name} replaces file {installed.sequence}"
+    if any(vendor_of(code, keys) in own for code in installed.codes):
+        return f"{name} replaces only its own vendor's codes"
+    return f"{name} is added beside the codes of other vendors"
+
+
 def append_license_codes(
     installed: LicenseFile,
     codes: Sequence[LicenseCode],

@@ -73,6 +73,9 @@ class PlannedLicense:
     unusable: str = ""
     """Why the change must be forced, if it must."""
     grace_ends: GraceEnds = field(default_factory=lambda: GraceEnds({}, {}))
+    summary: str = "Codes to add"
+    vendor_sequence: int = 0
+    """The number of the vendor's file, if that replaces the vendor's earlier codes."""
 
 
 def preview_license_change(

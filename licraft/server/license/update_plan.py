@@ -171,7 +171,8 @@ class _FeatureUpdate:
     def _find_doubt(self, group: _Codes) -> str:
         """Return why the vendor or the administrator may not want these codes, or ""."""
         if any(map(self._state.past_licenses.was_removed, group)):
-            return "an administrator has removed it from this pool before"
+            doubt = "an administrator has removed it from this pool before"
+            return f"{doubt}; {harm}" if (harm := self._find_harm([], group)) else doubt
         replaced = self._chains.find_replaced(group)
         for other in self.missing_successors if replaced & self._already_replaced else ():
             shared = replaced & self._chains.find_replaced([other])

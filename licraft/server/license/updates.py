@@ -19,13 +19,19 @@ from licraft.core.pool.state import PoolState, ServerStatus
 from licraft.errors import LicenseError, ProposalError
 from licraft.licensing.keys import VendorPublicKey
 from licraft.licensing.update_files import name_update_file, read_update_file
-from licraft.schema.license_updates import NOTHING_PUBLISHED, HeldUpdate, VendorUpdates
+from licraft.schema.license_updates import (
+    FILE_DISAPPEARED,
+    NOTHING_PUBLISHED,
+    HeldUpdate,
+    VendorUpdates,
+)
 from licraft.server.config import UpdateSource
 from licraft.server.consensus.admin_identity import REQUESTER, AdminRequester
 from licraft.server.consensus.background_tasks import IntervalTimer
 from licraft.server.context import ServerContext
 from licraft.server.license.manager import LicenseManager
 from licraft.server.license.merge import append_license_codes
+from licraft.server.license.preview import PlannedLicense
 from licraft.server.license.update_plan import UpdatePlan, plan_update, select_own_codes
 from licraft.util.atomic_files import write_atomically
 from licraft.util.clock import format_timestamp
@@ -90,8 +96,11 @@ class LicenseUpdater:
             if vendor.codes and may_plan and not is_planned:
                 context.tasks.start(self._install_unattended(key), planning)
 
-    async def download(self, fingerprint: str) -> str | None:
-        """Fetch a vendor's file now. Return None if there is none. Raises LicenseError."""
+    async def download(self, fingerprint: str, *, was_published: bool) -> str | None:
+        """Fetch a vendor's file now. Raises LicenseError.
+
+        Return None if there is none, and no server has seen one (`was_published`).
+        """
         key = self._require_key(fingerprint)
         vendor = self._get_vendor(key)
         config = self._context.config
@@ -99,11 +108,13 @@ class LicenseUpdater:
             raise LicenseError(f"{self._context.name} cannot download files")
         try:
             text = await source(vendor.status.url)
+            if text is None and (vendor.codes or was_published):
+                raise LicenseError(FILE_DISAPPEARED)
         except LicenseError as error:
             if config.update_source:
                 await self._record_failure(vendor, error)
             raise
-        if text is None and not vendor.codes:
+        if text is None:
             await self._receive_file(key, None)
         return text
 
@@ -121,6 +132,18 @@ class LicenseUpdater:
 
         Raises the same errors as `apply_file`.
         """
+        return await self._install(await self._check_reviewed(fingerprint, reviewed), accept=True)
+
+    async def plan_acceptance(self, fingerprint: str, reviewed: Collection[str]) -> PlannedLicense:
+        """Return the result of `accept_held`, and change nothing."""
+        key = await self._check_reviewed(fingerprint, reviewed)
+        installed = self._context.state.license
+        codes = self._get_vendor(key).codes
+        plan = await asyncio.to_thread(self._make_plan, key, codes, installed, True)
+        file = await asyncio.to_thread(self._apply_plan, plan, installed)
+        return await self._manager.check_plan(PlannedLicense(file, "update"))
+
+    async def _check_reviewed(self, fingerprint: str, reviewed: Collection[str]) -> VendorPublicKey:
         key = self._require_key(fingerprint)
         await self._plan_only(key)
         groups = [each for each in self._get_vendor(key).status.held if not each.rejected]
@@ -131,7 +154,7 @@ class LicenseUpdater:
                 f"{self._context.name} holds different codes than the ones that you accepted: "
                 "check for updates, and review them again"
             )
-        return await self._install(key, accept=True)
+        return key
 
     def _require_key(self, fingerprint: str) -> VendorPublicKey:
         self._manager.reject_if_site()
@@ -162,7 +185,7 @@ class LicenseUpdater:
         try:
             text = await source(url)
             if text is None and vendor.codes:
-                raise LicenseError("the vendor's file for this pool has disappeared")
+                raise LicenseError(FILE_DISAPPEARED)
             await self._receive_file(key, text)
         except LicenseError as error:
             if str(error) != vendor.status.error:
@@ -240,11 +263,7 @@ class LicenseUpdater:
         def update(installed: LicenseFile) -> LicenseFile:
             nonlocal plan
             plan = self._make_plan(key, codes, installed, accept)
-            if not plan.added:
-                return installed
-            pool = self._context.state.pool
-            keys = self._manager.vendor_keys
-            return append_license_codes(installed, plan.added, pool, keys, plan.dropped)
+            return self._apply_plan(plan, installed)
 
         planned_for = _identify_license(self._context.state)
         await self._manager.update_installed_file(update)
@@ -253,6 +272,13 @@ class LicenseUpdater:
             log.info("installed the license update from %s: %s", key.updates_url, ids)
         await self._record_plan(key, codes, plan, planned_for)
         return plan
+
+    def _apply_plan(self, plan: UpdatePlan, installed: LicenseFile) -> LicenseFile:
+        if not plan.added:
+            return installed
+        pool = self._context.state.pool
+        keys = self._manager.vendor_keys
+        return append_license_codes(installed, plan.added, pool, keys, plan.dropped)
 
     async def _plan_only(self, key: VendorPublicKey) -> None:
         codes = self._get_vendor(key).codes

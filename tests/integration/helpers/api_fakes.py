@@ -75,6 +75,7 @@ from licraft.schema.offline import (
 )
 from licraft.schema.policies import (
     PolicyDocument,
+    PolicyHistory,
     PolicyInstalled,
     PolicyPreview,
     PolicyRequest,
@@ -203,6 +204,9 @@ class FakeLicenseServer:
             responses=MagicMock(),
             referrals=SimpleNamespace(apply_preference=lambda checkout, body, _: checkout(body)),
         )
+        self.policy_history = stub_component(
+            list_policies=PolicyHistory, get_policy=PolicyDocument, roll_back=PolicyInstalled
+        )
         self.admin = admin = SimpleNamespace(
             views=self,
             change_handlers=self,
@@ -220,6 +224,7 @@ class FakeLicenseServer:
             failovers=SimpleNamespace(records=stub_component(list_all=FailoverList)),
             license_updates=stub_component(
                 list_vendors=LicenseUpdateList,
+                preview=LicensePreview,
                 **dict.fromkeys(("apply_file", "refresh", "accept"), UpdateResult),
             ),
             pool_held=MagicMock(),

@@ -7,6 +7,8 @@ import pytest
 from support.virtual.scenario_helpers import must_checkout
 
 from licraft.core.codec import decode_state, encode_state
+from licraft.core.log.commands import AssignUser
+from licraft.licensing.codes import make_code
 from licraft.schema.features import AllocationsRequest, BorrowingRequest, DistributionRequest
 from licraft.schema.pool import PoolSettings, SettingChanges
 from licraft.testing import InProcessPool
@@ -82,6 +84,25 @@ async def test_inapplicable_settings_are_skipped_and_reported():
             "distribution of sim: no server gamma is in this pool",
         ]
         assert pool.server("alpha").admin.views.get_feature("cad").deployed == 4
+
+
+async def test_an_import_lists_what_only_a_restore_brings_back():
+    async with InProcessPool(1) as pool:
+        admin = pool.server("alpha").admin
+        await admin.change_handlers.add_license_codes(
+            make_code(pool.key, feature="cad", named_users=3)
+        )
+        for user in ("ann", "bob"):
+            await admin.change_handlers.commit(AssignUser("cad", user))
+        await admin.change_handlers.update_pool_settings(PoolSettings(backup_interval=86400))
+        saved = await admin.backups.create_backup()
+        assert (await admin.settings_restorer.preview(saved)).left_out == []
+    async with InProcessPool(1) as pool:
+        await pool.install({"cad": 10})
+        assert (await pool.server("alpha").admin.settings_restorer.preview(saved)).left_out == [
+            "the named users of cad (ann, bob): assign them again",
+            "the backup interval of 1d: schedule the backups again",
+        ]
 
 
 async def test_restored_pool_has_the_notification_settings():

@@ -10,6 +10,7 @@ from support.virtual.vendor_site import PublishingVendor
 from licraft.errors import LicenseError
 from licraft.licensing.codes import make_code, read_code
 from licraft.licensing.keys import generate
+from licraft.schema.checkouts import CheckoutRequest
 from licraft.schema.features import DistributionRequest
 from licraft.schema.license_updates import AcceptRequest
 from licraft.schema.licenses import CodeRequest, RollbackRequest
@@ -206,6 +207,37 @@ async def test_rolled_back_code_stays_held_after_many_other_changes():
         assert "an administrator has removed it" in acme.alerts()["license_update_held"]
         await acme.refresh(accept=True)
         assert (acme.seats(), len(acme.installed()), acme.alerts()) == (15, 14, {})
+
+
+async def test_a_reduction_that_was_rolled_back_is_previewed_with_its_loss_and_the_current_use():
+    async with a_customer() as acme:
+        handlers = acme.server.admin.license_updates
+        vendor = acme.vendor.public.fingerprint
+        acme.vendor.sell("first")
+        await acme.publish()
+        acme.vendor.sell("fewer", count=6, replaces="first")
+        await acme.publish()
+        await acme.refresh(accept=True)
+        await acme.server.admin.change_handlers.roll_back_license(RollbackRequest(1))
+        await acme.pool.checkout("alpha", CheckoutRequest("cad", 8))
+        (held,) = (await handlers.refresh(vendor)).held
+        assert "removed it from this pool before; 10 seats now, 6 with" in held.reason
+        preview = await handlers.preview(vendor, AcceptRequest(["fewer"]), None)
+        assert "8 stay in use" in preview.lines[0]
+        assert ([code.id for code in preview.added], acme.seats()) == (["fewer"], 10)
+
+
+@pytest.mark.parametrize("name", ["alpha", "beta"])
+async def test_a_file_that_any_server_has_seen_and_that_has_vanished_is_a_failure(name):
+    async with a_customer(2, opts_in=False) as acme:
+        acme.vendor.sell("first")
+        acme.files[acme.vendor.url] = acme.vendor.write_file()
+        await acme.refresh()
+        acme.files.clear()
+        server = acme.pool.server(name)
+        object.__setattr__(server._context.config, "manual_update_source", acme.download)
+        refusal = await server.admin.license_updates.refresh(acme.vendor.public.fingerprint)
+        assert (refusal.status, "has disappeared" in refusal.detail) == (422, True)
 
 
 async def test_stale_file_is_named_and_revives_nothing():

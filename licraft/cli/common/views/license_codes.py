@@ -6,13 +6,13 @@ from typing import TYPE_CHECKING
 
 import click
 
-from licraft.cli.common.terminal.output import format_seats, sanitize_for_terminal
+from licraft.cli.common.terminal.output import format_seats, print_message, sanitize_for_terminal
 from licraft.errors import ClientError
 from licraft.util.plurals import format_count
 
 if TYPE_CHECKING:
     from licraft.client import Client
-    from licraft.schema.licenses import CodeView
+    from licraft.schema.licenses import CodeView, LicensePreview
 
 _MAX_DESCRIBED = 20
 
@@ -43,6 +43,15 @@ def print_installed_codes(client: Client, index: int, ids: Collection[str]) -> N
             click.echo(sanitize_for_terminal(f"  {_describe_code(code)}"))
         if more := len(codes[_MAX_DESCRIBED:]):
             click.echo(f"  and {more} more: see `licraft license show`")
+
+
+def print_code_changes(preview: LicensePreview) -> None:
+    """Name the codes that a change would remove and add."""
+    for verb, codes in (("removes", preview.removed), ("adds", preview.added)):
+        for code in codes[:_MAX_DESCRIBED]:
+            print_message(f"this {verb} {_describe_code(code)}")
+        if more := len(codes[_MAX_DESCRIBED:]):
+            print_message(f"this {verb} {format_count(more, 'more code')}")
 
 
 def _describe_code(code: CodeView) -> str:

@@ -1,10 +1,11 @@
 """Commands that change the license file, and the clock by which it expires."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import ClassVar
 
 from licraft.core.licenses.license import LicenseFile
 from licraft.core.log.commands.base import Command
+from licraft.core.state_version import added_in_version
 
 
 @dataclass(frozen=True, slots=True)
@@ -18,6 +19,8 @@ class InstallLicense(Command):
 
     license: LicenseFile
     base: int | None = None
+    rollback_to: int | None = field(default=None, metadata=added_in_version(9))
+    """For the audit log: the earlier file whose codes are installed again."""
 
 
 @dataclass(frozen=True, slots=True)

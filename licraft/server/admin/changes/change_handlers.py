@@ -15,7 +15,7 @@ from msgspec import UNSET, UnsetType
 from licraft.core.command_outcomes import CommandEffect, CommandOutcome, DenialCode
 from licraft.core.counting.price_schedules import add_product_seats, current_prices
 from licraft.core.leases import LEASES_PER_TTL
-from licraft.core.licenses.license import NO_LICENSE
+from licraft.core.licenses.license import NO_LICENSE, LicenseFile
 from licraft.core.log.commands import (
     AddAllocations,
     AddServer,
@@ -38,7 +38,8 @@ from licraft.core.log.commands import (
     SetOldCa,
     SetPool,
 )
-from licraft.core.pool.policy import PolicyFile
+from licraft.core.pool.policy import NO_POLICY, PolicyFile
+from licraft.core.pool.state import PoolState
 from licraft.core.rules.membership import MAX_PAST_NAMES, MAX_SERVERS
 from licraft.core.rules.pool_held_seats import forbids_write_off
 from licraft.core.seat_distribution import format_distribution, parse_distribution
@@ -55,6 +56,7 @@ from licraft.errors import (
     TextError,
     TooLarge,
 )
+from licraft.licensing.code_views import list_code_views
 from licraft.policies.lint import lint_policy
 from licraft.policies.policy import Policy
 from licraft.replication.address_book import split_address
@@ -66,6 +68,7 @@ from licraft.schema.features import (
 )
 from licraft.schema.licenses import (
     CodeRequest,
+    CodeView,
     Installed,
     LicensePreview,
     RollbackPreview,
@@ -82,6 +85,7 @@ from licraft.schema.servers import (
     ServerRequest,
 )
 from licraft.server.admin.changes.ldap_sync import LdapSynchronizer, NewGroups
+from licraft.server.admin.changes.policy_history import PolicyHistoryHandlers
 from licraft.server.admin.views.pool_views import PoolViews
 from licraft.server.checkout.eligibility.policy_evaluator import POLICY_RPC, PolicyEvaluator
 from licraft.server.checkout.model.responses import ResponseBuilder
@@ -140,6 +144,7 @@ class AdminChangeHandlers:
 
     def __post_init__(self) -> None:
         self.ldap = LdapSynchronizer(self._context, self.commit)
+        self.policy_history = PolicyHistoryHandlers(self._context, self.install_policy)
 
     # -- license ---------------------------------------------------------------------------
 
@@ -168,7 +173,7 @@ class AdminChangeHandlers:
     ) -> LicensePreview | Problem:
         """List the changes that a license file or license codes would make if installed."""
         plan = partial(self._license_manager.plan_install, text, alone)
-        return await self._preview_license_change(plan, list_holders)
+        return await self.preview_license_change(plan, list_holders)
 
     async def preview_license_rollback(
         self, to: int = 0, list_holders: HolderLister | None = None
@@ -177,10 +182,10 @@ class AdminChangeHandlers:
         available = list(self._context.state.past_licenses.texts)
         to = to or max(available, default=0)
         plan = partial(self._license_manager.plan_rollback, to)
-        found = await self._preview_license_change(plan, list_holders)
+        found = await self.preview_license_change(plan, list_holders)
         return found if isinstance(found, Problem) else RollbackPreview(to, available, found)
 
-    async def _preview_license_change(
+    async def preview_license_change(
         self, make_plan: Callable[[], Awaitable[PlannedLicense]], list_holders: HolderLister | None
     ) -> LicensePreview | Problem:
         """Describe a change. Without `list_holders`, checkouts at sites are left out."""
@@ -197,7 +202,11 @@ class AdminChangeHandlers:
         ending = await describe_ending_checkouts(state, plan, list_holders)
         at_sites = await asyncio.to_thread(announce_license_change, state, plan.file)
         lines = [*ending, *found.lines, *at_sites]
-        return LicensePreview(lines, found.fewer or bool(ending), found.unusable)
+        changes = await asyncio.to_thread(_compare_codes, state, plan.file)
+        fewer = found.fewer or bool(ending)
+        return LicensePreview(
+            lines, fewer, found.unusable, plan.summary, plan.vendor_sequence, *changes
+        )
 
     async def add_license_code(self, request: CodeRequest) -> Installed | Problem:
         """Add a license code to the installed license file."""
@@ -223,6 +232,8 @@ class AdminChangeHandlers:
                 f"policy: install the policy in the pool {uplink.connection.parent}"
             )
             return Problem(409, DenialCode.INVALID_REQUEST, detail)
+        if conflict := check_precondition(self._context.state, InstallPolicy(NO_POLICY)):
+            return conflict
         try:
             policy = await self._policy_evaluator.preload(request.text)
         except TextError as error:
@@ -253,7 +264,7 @@ class AdminChangeHandlers:
         if outcome.effect is CommandEffect.REFUSED:
             detail = (
                 f"policy {outcome.count} is already installed: compare it with the new policy "
-                "(`licraft policy diff`), keep what is still needed, and raise the `number`"
+                "(`licraft policy diff`), keep the changes of others, and raise the `number`"
             )
             return Problem(409, DenialCode.INVALID_REQUEST, detail, field="text")
         return PolicyInstalled(policy.number, self._context.state.index)
@@ -866,6 +877,18 @@ class AdminChangeHandlers:
                 "effect: check before you retry"
             )
             return self._responses.failover_error(DenialCode.OUTCOME_UNKNOWN, detail)
+
+
+def _compare_codes(state: PoolState, new: LicenseFile) -> tuple[list[CodeView], list[CodeView]]:
+    """Return the codes that only `new` has, and those that only the installed file has."""
+    which = state.pool, state.pool_day, state.pool_key, state.version
+
+    def subtract(file: LicenseFile, other: LicenseFile) -> list[CodeView]:
+        known = {code.code for code in other.codes}
+        views = zip(file.codes, list_code_views(file, *which), strict=True)
+        return [view for code, view in views if code.code not in known]
+
+    return subtract(new, state.license), subtract(state.license, new)
 
 
 def _consume_exception(done: asyncio.Future[int]) -> None:

@@ -11,10 +11,12 @@ from licraft.schema.license_updates import (
     LicenseUpdateList,
     UpdateResult,
 )
+from licraft.schema.licenses import LicensePreview
 from licraft.schema.problems import Problem
 from licraft.server.admin.changes.change_handlers import AdminChangeHandlers
 from licraft.server.context import ServerContext
 from licraft.server.health.checks import HealthChecks
+from licraft.server.license.ending_checkouts import HolderLister
 from licraft.server.license.update_plan import UpdatePlan
 from licraft.server.license.updates import LicenseUpdater
 
@@ -35,14 +37,23 @@ class LicenseUpdateHandlers:
 
     async def refresh(self, vendor: str) -> UpdateResult | Problem:
         """Download a vendor's published file, and install the codes that take nothing away."""
+        checks = self._health_checks.list_license_updates()
+        was_published = any(each.vendor == vendor and each.was_published for each in checks)
         try:
-            text = await self._updater.download(vendor)
+            text = await self._updater.download(vendor, was_published=was_published)
         except LicenseError as error:
             return Problem(422, error.code, str(error))
         if text is None:
             state = self._context.state
             return UpdateResult([], [], NOTHING_PUBLISHED, state.license.sequence, state.index)
         return await self.apply_file(vendor, text, accept=False)
+
+    async def preview(
+        self, vendor: str, request: AcceptRequest, list_holders: HolderLister
+    ) -> LicensePreview | Problem:
+        """List the changes that `accept` would make."""
+        plan = partial(self._updater.plan_acceptance, vendor, request.codes)
+        return await self._changes.preview_license_change(plan, list_holders)
 
     async def accept(self, vendor: str, request: AcceptRequest) -> UpdateResult | Problem:
         """Install the codes that this server holds, without a download."""

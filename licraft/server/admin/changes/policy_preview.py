@@ -2,6 +2,8 @@
 
 import asyncio
 from datetime import UTC, datetime
+from difflib import unified_diff
+from itertools import islice
 
 from licraft.core.command_outcomes import DenialCode
 from licraft.core.counting.price_schedules import add_product_seats, current_prices, group_products
@@ -18,6 +20,9 @@ from licraft.server.admin.changes.ldap_sync import LdapSynchronizer
 from licraft.server.admin.views.pool_views import PoolViews
 from licraft.server.context import ServerContext
 from licraft.util.text_input import normalize_nfc
+
+_MAX_COMPARED_LINES = 5000
+_MAX_DIFFERENCE_LINES = 200
 
 
 class PolicyPreviewer:
@@ -68,6 +73,7 @@ class PolicyPreviewer:
             )
             found.doubts += (Doubt(each.line, each.detail) for each in groups.warnings)
             found.sites = announce_policy(policy, state.sites)
+            found.difference = await asyncio.to_thread(_compare, state.policy.text, request.text)
             return found
 
     async def _fetch_checkout_page(self, query: PageQuery) -> AuthorizationList:
@@ -77,3 +83,13 @@ class PolicyPreviewer:
         if isinstance(found, Problem):  # The server has left the pool since the first page.
             return AuthorizationList([], False, {})
         return found
+
+
+def _compare(installed: str, new: str) -> list[str]:
+    old_lines = installed.splitlines()
+    new_lines = new.splitlines()
+    if max(len(old_lines), len(new_lines)) > _MAX_COMPARED_LINES:  # The time can be quadratic.
+        return ["@@ too long to compare here: run `licraft policy diff FILE` @@"]
+    lines = islice(unified_diff(old_lines, new_lines, lineterm="", n=1), 2, None)
+    shown = list(islice(lines, _MAX_DIFFERENCE_LINES))
+    return [*shown, "@@ and more @@"] if any(lines) else shown

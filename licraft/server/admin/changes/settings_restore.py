@@ -14,9 +14,13 @@ import msgspec
 from licraft.core.backup_parts import decode_backup
 from licraft.core.codec import CodecError
 from licraft.core.command_outcomes import CommandEffect, DenialCode
+from licraft.core.licenses.license import NO_LICENSE
+from licraft.core.licenses.named_users import NamedUserList
 from licraft.core.log.commands import (
     AddAllocations,
     Command,
+    InstallLicense,
+    InstallPolicy,
     SetBorrowing,
     SetDistribution,
     SetLeaderPriority,
@@ -24,16 +28,20 @@ from licraft.core.log.commands import (
     SetSiteLimits,
 )
 from licraft.core.pool.backup import extract_backup
+from licraft.core.pool.policy import NO_POLICY
 from licraft.core.pool.state import JOB_GRACE_SINCE, PoolState
 from licraft.core.seat_distribution import format_distribution
 from licraft.core.seats.allocation_table import FeatureSeats
 from licraft.core.seats.borrow_types import BorrowingLimits
+from licraft.core.seats.pool_held_seats import HoldPurpose
 from licraft.core.site_records.sites import SiteLimits
 from licraft.schema.pool import PoolSettings, SavedPool, SettingChanges
 from licraft.schema.problems import Problem
 from licraft.server.admin.changes.change_handlers import AdminChangeHandlers
 from licraft.server.consensus.preconditions import check_precondition
 from licraft.server.context import ServerContext
+from licraft.server.license.expiry import format_truncated_list
+from licraft.util.plurals import format_count
 from licraft.util.text_input import to_safe_line
 from licraft.util.value_parsing import format_duration
 
@@ -60,6 +68,9 @@ class SettingsRestorer:
         steps = await self._diff_backup(request)
         if isinstance(steps, Problem):
             return steps
+        whole = InstallLicense(NO_LICENSE), InstallPolicy(NO_POLICY), *_list_commands(steps)
+        if conflict := check_precondition(self._context.state, *whole):
+            return conflict
         left_out = [step.text for step in steps if step.command is None]
         return SettingChanges([step.text for step in steps if step.command], left_out)
 
@@ -70,8 +81,7 @@ class SettingsRestorer:
         steps = await self._diff_backup(request)
         if isinstance(steps, Problem):
             return steps
-        commands = (step.command for step in steps if step.command)
-        if conflict := check_precondition(self._context.state, *commands):
+        if conflict := check_precondition(self._context.state, *_list_commands(steps)):
             return conflict
         done = SettingChanges([], [])
         for text, command in steps:
@@ -112,7 +122,47 @@ class SettingsRestorer:
             elif seats.target or seats.limits or seats.retired:
                 reason = "uncounted" if is_uncounted else "not licensed"
                 steps.append(_SettingDiff(f"the settings of {name}: the feature is {reason}", None))
-        return steps + list(_diff_site_limits(current, saved))
+        steps += _diff_site_limits(current, saved)
+        return steps + [_SettingDiff(text, None) for text in _list_not_imported(state, saved)]
+
+
+def _list_commands(steps: list[_SettingDiff]) -> list[Command]:
+    return [step.command for step in steps if step.command]
+
+
+def _list_not_imported(state: PoolState, saved_state: PoolState) -> Iterator[str]:
+    """Yield what a backup has, the pool does not, and only a restore can bring back."""
+    for feature, listed in sorted(saved_state.named_users.items()):
+        known = state.named_users.get(feature, NamedUserList()).users
+        missing = [
+            to_safe_line(name)
+            for name, user in listed.users.items()
+            if name not in known and not user.is_removed
+        ]
+        if missing:
+            names = format_truncated_list(missing)
+            yield f"the named users of {to_safe_line(feature)} ({names}): assign them again"
+    offline = sum(
+        held.purpose is HoldPurpose.OFFLINE and held.until_s > state.time_s
+        for id, held in saved_state.pool_held.items()
+        if id not in state.pool_held
+    )
+    for count, noun in (
+        (offline, "offline checkout"),
+        (len(saved_state.bookings.keys() - state.bookings.keys()), "booking"),
+        (
+            len(saved_state.past_policies.keys() - state.past_policies.keys()),
+            "old policy version",
+        ),
+    ):
+        if count:
+            yield f"{format_count(count, noun)}: only a restore into a new pool includes them"
+    if (interval_s := saved_state.backup_interval_s) and not state.backup_interval_s:
+        yield f"the backup interval of {format_duration(interval_s)}: schedule the backups again"
+    for name in sorted(
+        (set(saved_state.priority) & saved_state.servers.keys()) - state.servers.keys()
+    ):
+        yield f"the leader priority of {to_safe_line(name)}: no such server is in this pool"
 
 
 def _diff_priority(state: PoolState, saved_state: PoolState) -> Iterator[_SettingDiff]:

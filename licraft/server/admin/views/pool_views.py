@@ -15,13 +15,13 @@ from msgspec.structs import replace
 from licraft import __version__
 from licraft.core.command_outcomes import DenialCode
 from licraft.core.counting.competition import Competition
-from licraft.core.licenses.license import UNCOUNTED_SEATS, CodeStatus, license_code_statuses
+from licraft.core.licenses.license import UNCOUNTED_SEATS, CodeStatus
 from licraft.core.licenses.license_terms import parse_terms
 from licraft.core.pool.server_priority_list import priority_list
 from licraft.core.pool.state import PoolState, ServerState
 from licraft.core.seat_counts import SeatCounts
 from licraft.core.seats.allocation_table import FeatureSeats, PendingBorrow
-from licraft.licensing.codes import code_view
+from licraft.licensing.code_views import list_code_views
 from licraft.schema.audit import AuditLine, AuditView, parse_audit_change
 from licraft.schema.checkouts import AuthorizationList, AuthorizationView, WaitingFor
 from licraft.schema.features import (
@@ -518,13 +518,9 @@ class PoolViews:
         """
         state = self._context.state
         refused = self._license_manager.conflict
-        statuses = license_code_statuses(
+        codes = list_code_views(
             state.license, state.pool, state.pool_day, state.pool_key, state.version
         )
-        codes = [
-            code_view(code, status)
-            for code, status in zip(state.license.codes, statuses, strict=True)
-        ]
         return LicenseDocument(
             state.license.sequence,
             state.license.text,
