@@ -20,12 +20,12 @@ from licraft.server.admin.changes.named_user_lists import NamedUserHandlers
 from licraft.server.admin.changes.policy_preview import PolicyPreviewer
 from licraft.server.admin.changes.release_own_checkouts import OwnCheckoutsHandler
 from licraft.server.admin.changes.release_requests import ReleaseRequests
-from licraft.server.admin.changes.seat_plans import SeatPlanner
-from licraft.server.admin.changes.server_plans import ServerPlanner
 from licraft.server.admin.changes.settings_restore import SettingsRestorer
 from licraft.server.admin.changes.sites import SiteHandlers
 from licraft.server.admin.company import CompanyHandlers
 from licraft.server.admin.parent_calls import ParentCallHandler
+from licraft.server.admin.previews.seat_plans import SeatPlanner
+from licraft.server.admin.previews.server_plans import ServerPlanner
 from licraft.server.admin.process.process_control import ProcessControl
 from licraft.server.admin.process.request_relay import RequestRelay
 from licraft.server.admin.queue.dry_run import CheckoutDryRun

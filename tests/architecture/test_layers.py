@@ -77,7 +77,7 @@ SERVER_LAYERS = (
 
 INNER_LAYERS = {
     "api": "http metrics roles access route_declaration concurrency_limit routes guests"
-    " endpoint credentials connection_file openapi",
+    " etags endpoint credentials connection_file openapi",
     "cli.backup": "archive directory contents usage_log retention cold verification restore_state",
     "cli.common": "terminal connection parameters views",
     "client": "clock tasks typing_compat callbacks argument_validation network proofs checkouts"

@@ -16,7 +16,7 @@ from licraft.core.rules.preconditions import digest_facts
 from licraft.schema.changes import ChangePreview, ChangeResult
 from licraft.schema.fields import Name
 from licraft.schema.problems import Problem
-from licraft.server.admin.changes.plans import ChangePlan
+from licraft.server.admin.previews.plans import ChangePlan
 from licraft.server.consensus.preconditions import format_etag, parse_if_match
 from licraft.server.license_server import LicenseServer
 

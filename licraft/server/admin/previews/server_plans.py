@@ -7,7 +7,7 @@ from licraft.core.rules.preconditions import digest_facts, digest_subjects
 from licraft.schema.changes import ChangePreview
 from licraft.schema.problems import Problem
 from licraft.server.admin.changes.change_handlers import AdminChangeHandlers
-from licraft.server.admin.changes.plans import ChangePlan
+from licraft.server.admin.previews.plans import ChangePlan
 from licraft.server.admin.process.process_control import ProcessControl
 from licraft.server.context import ServerContext
 from licraft.util.value_parsing import format_duration

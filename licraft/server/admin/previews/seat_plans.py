@@ -32,9 +32,9 @@ from licraft.schema.queue import NON_COMPETING_REASONS, QueuedView, WaitReason
 from licraft.schema.release_own_seats import ReleaseRequest
 from licraft.server.admin.changes.change_handlers import AdminChangeHandlers
 from licraft.server.admin.changes.named_user_lists import NamedUserHandlers
-from licraft.server.admin.changes.plans import ChangePlan
 from licraft.server.admin.changes.release_own_checkouts import OwnCheckoutsHandler
 from licraft.server.admin.company import CompanyHandlers, is_at_site
+from licraft.server.admin.previews.plans import ChangePlan
 from licraft.server.admin.queue.pool_queue import PoolQueue
 from licraft.server.admin.views.company_lists import SITE_SEPARATOR
 from licraft.server.admin.views.denial_holders import SILENT_PART_OF_TTL, DenialHolders

@@ -1,0 +1,1 @@
+"""Previews and results of the changes to seats, the queue, named users and servers."""
