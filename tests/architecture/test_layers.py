@@ -86,7 +86,7 @@ INNER_LAYERS = {
     " command_outcomes leases prices leveling seat_counts licenses seats site_records pool log"
     " counting rules",
     "reports": "model log history analysis rendering",
-    "server.admin": "views changes queue process",
+    "server.admin": "views changes queue process company previews",
     "server.checkout": "model eligibility quotas modes ending acquisition",
     "server.sites": "messages operations status uplink parent",
 }
