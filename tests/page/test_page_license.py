@@ -44,6 +44,7 @@ def publish(pool, web, *orders):
     return file
 
 
+@pytest.mark.browser_errors("412 POST .*/accept", "422 POST .*/refresh")
 def test_a_license_is_fetched_listed_and_reduced_after_acceptance(open_ui, pool, web):
     page = open_ui("#/license")
     expect(page.get_by_text("No license is installed.")).to_be_visible()
@@ -64,9 +65,20 @@ def test_a_license_is_fetched_listed_and_reduced_after_acceptance(open_ui, pool,
         assert accessibility_problems(page) == []
         assert page.evaluate("document.documentElement.scrollWidth") <= width
     file.unlink()
-    click_buttons(page, "Accept the held update", "Install")
+    click_buttons(page, "Accept the held update")
+    dialog = page.get_by_role("dialog")
+    expect(dialog).to_contain_text("3 seats of cad")
+    code = make_code(pool.vendor, feature="mesh", count=1)
+    assert pool.ask("alpha", "POST", "/v1/license/codes", {"code": code}).status == 200
+    dialog.get_by_role("button", name="Install").click()
+    expect(dialog.get_by_role("alert")).to_contain_text("changed the license")
+    dialog.get_by_role("button", name="Install").click()
     expect(row.filter(has_text="Valid")).to_contain_text("3 seats")
-    expect(page.locator(".license-history li")).to_have_count(2)
+    expect(page.locator(".license-history li")).to_have_count(3)
+    click_buttons(page, "Check now")
+    expect(page.locator(".done")).to_contain_text("has disappeared")
+    click_buttons(page, "Roll back", "Roll back to file 2")
+    expect(page.locator(".license-history")).to_contain_text("Rolled back to license file 2, as")
 
     for view in ("#/feature/cad", "#/servers"):
         page = open_ui(view)

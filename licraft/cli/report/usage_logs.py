@@ -5,6 +5,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
+from functools import partial
 from itertools import chain
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -193,16 +194,18 @@ def _prepend_simulated_usage(
 ) -> UsageLogs:
     from licraft.server.usage.simulated_usage import SIMULATED
 
-    query = {"from": format_timestamp(begin.timestamp()), "file": f"{server}/{SIMULATED}"}
+    read = partial(_stream_lines, pool_options, pool_options.urls[0], "/v1/usage")
+    query = {"file": f"{server}/{SIMULATED}"}
     try:
-        blocks = list(_stream_lines(pool_options, pool_options.urls[0], "/v1/usage", query))
+        oldest = list(read(query))[:1]  # The log covers a period even before its first event.
+        blocks = list(read(query | {"from": format_timestamp(begin.timestamp())}))
     except LicraftError:
         return logs  # A real pool with the demo's name may be older, or behind a proxy.
     if not blocks:
         return logs
     return replace(
         logs,
-        begin=min(logs.begin, *first_and_last_event_times(blocks[0])),
+        begin=min(logs.begin, *first_and_last_event_times(oldest[0])),
         logs=[chain(blocks, *logs.logs)],
         parts=chain([LogPart(blocks)], logs.parts or ()),
         has_simulated=True,

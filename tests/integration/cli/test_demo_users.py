@@ -3,12 +3,15 @@
 import re
 import signal
 import subprocess
+import sys
 from collections import Counter
+from datetime import timedelta
 from itertools import islice
 
 import pytest
 from support.real.demo import run_demo
 from support.real.processes import wait_for
+from support.runner.dates import today
 
 from licraft.cli.demo.users import (
     DEFAULT_SEED,
@@ -30,6 +33,17 @@ def long_running_users():
     """The names of the users who hold their first seats for longer than this test runs."""
     users = create_simulated_users({"cad": 100, "sim": 50, "render": 20})
     return [user.name for user in users if next(user.schedule(DEFAULT_SEED)).hold_s > 40]
+
+
+@pytest.mark.soak
+def test_a_report_of_exactly_one_simulated_week_has_a_recommendation(demo):
+    _, urls, _ = demo
+    days = [str(today() - timedelta(ago)) for ago in (7, 1)]
+    words = ["report", "usage", "--server", urls[0], "--from", days[0], "--to", days[1]]
+    report = subprocess.run(
+        [sys.executable, "-m", "licraft", *words], capture_output=True, check=True
+    )
+    assert re.search(rb"render: .*(: buy |requests are too few)", report.stdout), report.stdout
 
 
 @pytest.mark.soak
