@@ -201,6 +201,7 @@ _ROUTE_SECTIONS = {
     "bookings": "Bookings",
     "queue": "Queue and release requests",
     "seat_release": "Releasing your own seats",
+    "changes": "Changes with a preview",
     "features": "Features",
     "named_users": "Named users",
     "license": "License",
