@@ -311,8 +311,10 @@ def _validate_options(options: _Options, layout: Layout) -> None:
             raise click.UsageError(f"{path} is among the server's own files: choose another place")
 
 
-def _require_rolling_upgrade(layout: Layout) -> None:
+def _require_rolling_upgrade(layout: Layout, options: _Options) -> None:
     """Refuse to restart the servers of a grown pool one at a time, if that would split it."""
+    if options.restore:
+        return  # It is for one server, whose files may be damaged.
     is_grown = layout.has_pool and len(read_servers(layout.pool)) > 1
     if is_grown and (reason := explain_no_rolling_upgrade(ManagedPool(layout.pool, None).view)):
         raise DeployError(f"{reason}; nothing was changed")
@@ -331,7 +333,7 @@ def _set_up(layout: Layout, options: _Options) -> None:
         options.backup_dir.mkdir(0o700, parents=True, exist_ok=True)
         tempfile.TemporaryFile(dir=options.backup_dir).close()
     installer = _choose_installer(layout)
-    _require_rolling_upgrade(layout)
+    _require_rolling_upgrade(layout, options)
     installer.require_replaceable_program()
     if problem := find_numpy_problem():
         print_message(problem)
