@@ -10,25 +10,28 @@ import asyncio
 import os
 import re
 import socket
-from contextlib import suppress
+from base64 import b64encode
+from urllib.parse import unquote_to_bytes
 
 from licraft.errors import InvalidRequest
 from licraft.util.conventions import DEFAULT_PROXY_PORT
-from licraft.util.outgoing_proxy import ProxyUrl
 from licraft.util.value_parsing import ServerUrl, parse_server_url
 
 _MAX_HEADER_BYTES = 64 * 1024
 _END_OF_HEADERS = re.compile(rb"\n\r?\n")
 _STATUS_LINE = re.compile(rb"HTTP/1\.[01] (\d{3})\b")
+_PROXY_URL = re.compile(r"(?i:http)://(?:([^/?#\s]*)@)?([^@]*)")
 
 
 class HttpProxy:
     """The address of an HTTP proxy, and the credentials for it. `str` omits the credentials."""
 
-    def __init__(self, host: str, port: int, headers: dict[str, str]) -> None:
+    def __init__(self, host: str, port: int, credentials: bytes | None = None) -> None:
         self.host = host
         self.port = port
-        self.headers = headers
+        self.headers: dict[str, str] = {}
+        if credentials is not None:
+            self.headers["proxy-authorization"] = f"Basic {b64encode(credentials).decode()}"
 
     def __str__(self) -> str:
         return str(ServerUrl("http", self.host, self.port))
@@ -76,9 +79,18 @@ def resolve_proxy(proxy: str | None) -> HttpProxy | None:
         raise InvalidRequest(f"{name}: expected text, found {type(proxy).__name__}")
     if not proxy.strip():
         return None
-    found = ProxyUrl.parse(proxy)
-    if proxy.strip().lower().startswith("http://") and not found.has_path:
-        with suppress(ValueError):
-            address = parse_server_url(f"http://{found.address}")
-            return HttpProxy(address.host, address.port or DEFAULT_PROXY_PORT, found.headers)
-    raise InvalidRequest(f"{name}: expected http://host:port or http://user:password@host:port")
+    found = _PROXY_URL.fullmatch(proxy.strip())
+    try:
+        address = parse_server_url(f"http://{found[2]}") if found else None
+    except ValueError:
+        address = None
+    if found is None or address is None:
+        raise InvalidRequest(
+            f"{name}: expected http://host:port or http://user:password@host:port, with special "
+            "characters in the user name and password percent-encoded"
+        )
+    port = address.port or DEFAULT_PROXY_PORT
+    if found[1] is None:
+        return HttpProxy(address.host, port)
+    user, _, password = os.fsencode(found[1]).partition(b":")
+    return HttpProxy(address.host, port, unquote_to_bytes(user + b":" + password))

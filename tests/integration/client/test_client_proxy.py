@@ -142,6 +142,7 @@ def test_only_licraft_proxy_or_the_argument_selects_a_proxy(pool, monkeypatch):
         f"http://ann:{PASSWORD}@127.0.0.1:0",
         f"http://ann:{PASSWORD}@127.0.0.1:99999",
         f"http://ann:{PASSWORD}@127.0.0.1:3128/proxy.pac",
+        f"http://ann:a/{PASSWORD}@127.0.0.1:3128",
         f"http://ann:{PASSWORD}",
     ],
 )

@@ -287,7 +287,6 @@ def test_importing_the_client_loads_nothing_of_the_server():
     utilities = {name.split(".")[2] for name in loaded if name.startswith("licraft.util.")}
     assert utilities == {
         *("base64url", "clock", "conventions", "job_environment", "outgoing_tls", "portable"),
-        "outgoing_proxy",
         *("pasted_codes", "process_identity", "saved_email", "text_input", "value_parsing"),
     }
     assert [name for name in loaded if name.startswith("licraft.system.")] == ["licraft.system.dns"]
