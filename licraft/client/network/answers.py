@@ -76,6 +76,7 @@ _RETRYABLE_STATUSES = frozenset({408, 421, 425, 429, 500, 501, 502, 503, 504})
 _REPEATABLE_STATUSES = (502, 503, 504)
 _KNOWN_CODES = frozenset(
     {*_ERROR_CLASS_BY_CODE, *_LICENSE_CODES, *_NOT_EXECUTED_CODES, SUPERSEDED}
+    | {"precondition_failed"}
     | {"not_found", "removed", "idle", "time_limit", "released", "exceeds_entitlement", "internal"}
 )
 _DECODE_ERRORS = (msgspec.DecodeError, UnicodeDecodeError, RecursionError)
