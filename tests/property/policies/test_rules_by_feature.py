@@ -63,6 +63,10 @@ def brute_force_warnings(policy, seats):
         before = [closers[feature].line for feature in about if feature in closers]
         if about and len(before) == len(about) and max(before) < rule.line:
             yield rule.line, f"has no effect: line {min(before)} already decides"
+        elif about and rule.is_allow_rule and not rule.subjects.everyone:
+            denying = [r for r in access if r.line > rule.line and not r.is_allow_rule]
+            if not any(applies_to(r, feature) for r in denying for feature in about):
+                yield rule.line, "`allow` alone keeps nobody out"
 
 
 @given(

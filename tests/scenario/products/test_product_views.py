@@ -310,7 +310,7 @@ async def test_a_dry_run_agrees_with_the_checkout_that_follows():
                 assert (quoted.reason, quoted.cause) == (answer.code, answer.cause or "")
             outcomes.add(quoted.cause or quoted.reason)
             await pool.advance(1.0)
-        assert outcomes == {"", "no_seats", "cap", "not_licensed", "limit_reached"}
+        assert outcomes == {"", "no_seats", "cap", "over_price_table", "limit_reached"}
 
 
 @pytest.mark.production_tick
