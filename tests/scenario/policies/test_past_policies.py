@@ -58,3 +58,11 @@ async def test_the_previous_state_version_has_no_history(monkeypatch):
     async with InProcessPool(1) as pool:
         await install(pool, "number: 1\nrules: []", "number: 2\nrules: []")
         assert list_numbers(pool) == [2]
+
+
+async def test_a_policy_with_warnings_is_refused_in_words():
+    async with InProcessPool(1) as pool:
+        await pool.install({"cad": 1})
+        request = PolicyRequest("number: 1\nrules:\n- {deny: cadd, for: ann}\n")
+        refusal = await handlers_of(pool).install_policy(request)
+        assert refusal.detail.endswith("; confirm this to install the policy anyway")

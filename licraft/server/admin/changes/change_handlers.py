@@ -253,7 +253,7 @@ class AdminChangeHandlers:
         found += map(str, groups.warnings)
         if found and not request.anyway:
             more = f", and {format_count(len(found) - 1, 'more warning')}" if len(found) > 1 else ""
-            detail = f"{found[0]}{more}; set `anyway` to install the policy regardless"
+            detail = f"{found[0]}{more}; confirm this to install the policy anyway"
             return Problem(409, DenialCode.INVALID_REQUEST, detail, field="text")
         outcome = await self._commit_policy(request.text, policy, groups)
         if isinstance(outcome, Problem):
