@@ -686,6 +686,7 @@ class AdminComponents:
             self.named_users,
             clients.bookings,
             responses.unit_of,
+            clients.seat_modes.sharing.is_shared_across_users,
         )
         self.server_planner = ServerPlanner(context, change_handlers, self.process_control)
         self.sites = SiteHandlers(context, change_handlers)

@@ -53,6 +53,18 @@ async def test_filters_match_every_user_of_a_shared_seat_and_every_spelling(monk
         assert "hal and ida use shared seats" in preview["warning"]
 
 
+@pytest.mark.parametrize("version", [8, 9])
+async def test_a_preview_warns_if_the_owner_is_too_old_to_name_sharers(monkeypatch, version):
+    monkeypatch.setattr(state_version, "LATEST_STATE_VERSION", version)
+    async with InProcessPool(3) as pool:
+        ann, _ = await prepare(pool)
+        for feature, is_uncertain in ("cad", version == 8), ("sim", False):
+            seat = await take(pool, "ida", feature)
+            for query in f"id={seat.id}", f"user=ida&feature={feature}":
+                warning = (await ann.send(f"GET /v1/changes/revoke?{query}")).body["warning"]
+                assert ("Other users may share a seat on gamma" in warning) == is_uncertain
+
+
 @pytest.mark.parametrize("owner", ["alpha", "gamma"])
 async def test_the_owner_keeps_a_seat_that_someone_joins_during_its_revocation(owner):
     async with InProcessPool(3) as pool:

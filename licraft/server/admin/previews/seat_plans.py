@@ -42,6 +42,7 @@ from licraft.server.checkout.bookings import BookingManager
 from licraft.server.checkout.model.seat_request import request_own_seats
 from licraft.server.consensus.preconditions import format_etag
 from licraft.server.context import ServerContext
+from licraft.server.seats.ledger_messages import HOST_RPC
 from licraft.server.seats.queue_order import TOP_PRIORITY
 from licraft.server.seats.revocations import digest_checkout
 from licraft.server.sites.operations import ListHolders
@@ -75,6 +76,7 @@ class SeatPlanner:
     _named_users: NamedUserHandlers
     _bookings: BookingManager
     _unit_of: Callable[[str], str]
+    _is_shared_across_users: Callable[[str], bool]
 
     # -- checkouts ----------------------------------------------------------------------------
 
@@ -85,7 +87,7 @@ class SeatPlanner:
             return ChangePlan.refuse("Revoke this checkout?", checkout)
         what = f"{self._format_seats([checkout])} from {_name_users([checkout])}"
         lines = [*self._describe_losses([checkout]), *await self._describe_destination(checkout)]
-        warning = _warn_of_sharers([checkout])
+        warning = self._warn_of_sharers([checkout])
         is_loss = not id.startswith(LINGERING)
 
         async def run() -> str | Problem:
@@ -118,7 +120,7 @@ class SeatPlanner:
         return ChangePreview(
             title,
             [f"This revokes {self._format_seats(found)}.", *self._describe_losses(found), *notes],
-            warning=_warn_of_sharers(found),
+            warning=self._warn_of_sharers(found),
             is_loss=True,
             steps=[ChangeStep(c.id, format_etag(state, seen, _digest_view(c))) for c in found],
         )
@@ -191,6 +193,24 @@ class SeatPlanner:
                 f"The pool cannot reach {_join(down)}, so it cannot confirm the change, and does "
                 "not know who else shares a seat there."
             )
+
+    def _warn_of_sharers(self, checkouts: Sequence[AuthorizationView]) -> str:
+        """Name the users of shared seats, and the servers that are too old to list them."""
+        warnings = []
+        if shared := [each for each in checkouts if len(_list_users([each])) > 1]:
+            warnings.append(f"{_join(_list_users(shared))} use shared seats: all are affected.")
+        owners = {
+            each.server
+            for each in checkouts
+            if not (each.site or each.id.startswith(LINGERING))
+            and self._is_shared_across_users(each.feature)
+        }
+        if old := sorted(n for n in owners if not self._context.peers.supports(n, HOST_RPC)):
+            warnings.append(
+                f"Other users may share a seat on {_join(old)}, and would lose it too. Servers "
+                "of licraft 1.2 do not name them."
+            )
+        return " ".join(warnings)
 
     async def _describe_destination(self, checkout: AuthorizationView) -> list[str]:
         """Say where the seats of a checkout go when it ends."""
@@ -413,11 +433,6 @@ def _name_users(checkouts: Sequence[AuthorizationView]) -> str:
     return _join(_list_users(checkouts)) + (
         f" at {site}" if len(sites) == 1 and (site := sites.pop()) else ""
     )
-
-
-def _warn_of_sharers(checkouts: Iterable[AuthorizationView]) -> str:
-    shared = [each for each in checkouts if len(_list_users([each])) > 1]
-    return f"{_join(_list_users(shared))} use shared seats: all are affected." if shared else ""
 
 
 def _digest_view(checkout: AuthorizationView) -> str:
