@@ -308,7 +308,8 @@ def write_off(pool_options: PoolOptions, id: str, yes: bool) -> None:
     licraft offline write-off k3m97qpx --token-file admin.token
     """
     with pool_options.create_client() as client:
-        etag = "" if yes else confirm_change(client, "write-off", id)
+        risk = "the machine can still use the seats, so usage could exceed the license"
+        etag = "" if yes else confirm_change(client, "write-off", id, risk)
         with client.unless_changed(etag):
             client.write_off(id)
     pool_options.print_result(

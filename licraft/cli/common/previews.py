@@ -1,6 +1,6 @@
 """Shows the server's preview of a change, and asks for confirmation if it would cause a loss."""
 
-from collections.abc import Iterable
+from collections.abc import Collection
 from typing import TYPE_CHECKING
 
 from licraft.cli.common.terminal.confirmation import require_confirmation
@@ -11,7 +11,8 @@ from licraft.schema.changes import ChangePreview
 if TYPE_CHECKING:
     from licraft.client import Client
 
-NO_PREVIEW = ChangePreview("", ["This server runs licraft 1.2, and has no preview."], is_loss=True)
+NO_PREVIEW = ChangePreview("", is_loss=True)
+_SEATS_LOST = "applications that lose their seats may exit without saving"
 
 
 def fetch_preview(
@@ -29,16 +30,21 @@ def fetch_preview(
     return preview
 
 
-def confirm_change(client: Client, action: str, id: str) -> str:
+def confirm_change(client: Client, action: str, id: str, risk: str) -> str:
     """Have the user confirm a change if it has a loss, and return the entity tag of its preview."""
     preview = fetch_preview(client, action, id)
-    confirm_losses([preview])
+    confirm_losses([preview], risk)
     return preview.etag
 
 
-def confirm_losses(previews: Iterable[ChangePreview]) -> None:
-    """Show the previews that have a loss, and exit unless the user agrees to them."""
+def confirm_losses(previews: Collection[ChangePreview], risk: str = _SEATS_LOST) -> None:
+    """Show the previews that have a loss, and exit unless the user agrees to them.
+
+    `risk` is the general consequence, which is shown in place of a missing preview.
+    """
     lines = [line for p in previews if p.is_loss for line in (p.warning, *p.lines) if line]
+    if NO_PREVIEW in previews:
+        lines += ["this server runs licraft 1.2, which does not say who is affected", risk]
     for line in lines[:-1]:
         print_message(line)
     if lines:

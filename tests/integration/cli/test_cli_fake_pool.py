@@ -266,6 +266,19 @@ def test_revoke_by_host(pool):
     assert licraft("revoke", "--host", "ws14").exit_code == 1
 
 
+@pytest.mark.parametrize(
+    ("command", "risk"),
+    [
+        ("revoke --user ann --user bob", "may exit without saving"),
+        ("offline write-off k3m97qpx", "usage could exceed the license"),
+    ],
+)
+def test_the_risk_is_named_if_the_server_is_too_old_for_a_preview(pool, command, risk):
+    result = licraft(*command.split())
+    assert (result.exit_code, result.stderr.count(risk)) == (1, 1)
+    assert {body["_method"] for _, body in pool.members[0].requests} == {"GET"}
+
+
 def test_revoke_by_user(pool):
     alpha = pool.members[0]
     clients = {"id-1": ("ACME\\ann", "ws1"), "id-2": ("bob", "ws1"), "id-3": ("Ann", "ws2")}
