@@ -283,7 +283,14 @@ RISKS = {
             f"{SAFEGUARDS}server_certificate_overwrites_another_cas_files_only_with_yes",
         )
     ],
-    "server drain": [Safe("moves the named server's clients, who keep their seats")],
+    "server drain": [
+        Refuses(
+            "leave no server that grants seats",
+            "--yes",
+            "integration/pool/test_pool_draining.py::"
+            "test_a_drained_server_is_ready_only_while_the_others_have_failed",
+        )
+    ],
     "server failovers": [READS],
     "server lead": [Safe("changes the leader")],
     "server list": [READS],

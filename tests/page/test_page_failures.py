@@ -98,7 +98,7 @@ def test_only_healthy_servers_count_toward_failure_tolerance(open_ui, pool):
 def test_a_drained_pool_of_two_is_not_healthy_and_needs_a_witness(open_ui, make_pool):
     pair = make_pool({"cad": 4}, servers=2)
     for name in pair.names:
-        assert pair.licraft("server", "drain", name, "--no-wait").returncode == 0
+        assert pair.licraft("server", "drain", name, "--no-wait", "--yes").returncode == 0
 
     def respond(route):
         route.fulfill(json=pair.get("alpha", "/v1/pool").body)

@@ -23,7 +23,7 @@ from licraft.cli.common.parameters.options import (
     with_pool_options,
 )
 from licraft.cli.common.parameters.param_types import DurationParam
-from licraft.cli.common.previews import fetch_preview
+from licraft.cli.common.previews import NO_PREVIEW, fetch_preview
 from licraft.cli.common.terminal.confirmation import require_confirmation, yes_option
 from licraft.cli.common.terminal.errors import DENIED, CommandError
 from licraft.cli.common.terminal.output import print_json, print_message, sanitize_for_terminal
@@ -274,14 +274,17 @@ def remove(
     type=DurationParam(),
     help="The maximum time to wait; default: no limit.",
 )
+@yes_option
 @with_pool_options
-def drain(pool_options: PoolOptions, name: str, wait: bool, timeout_s: float | None) -> None:
+def drain(
+    pool_options: PoolOptions, name: str, wait: bool, timeout_s: float | None, yes: bool
+) -> None:
     """Drain the server NAME without interrupting its users (administrator).
 
     The server stops granting new seats. Its unused seats return to the pool immediately, and its
     clients move to other servers without losing their seats. Once it is empty, you can stop the
-    server. It stays drained, even after a restart, until you run `licraft server undrain`. The
-    command warns if no other server grants seats.
+    server. It stays drained, even after a restart, until you run `licraft server undrain`. If
+    no other server grants seats, the command needs confirmation.
 
     If the server still has seats when the wait ends, the command lists their holders and exits with
     status 1.
@@ -292,11 +295,11 @@ def drain(pool_options: PoolOptions, name: str, wait: bool, timeout_s: float | N
     licraft server drain beta --timeout 120
     """
     with pool_options.create_client() as client:
-        preview = fetch_preview(client, "drain", name)
+        preview = NO_PREVIEW if yes else fetch_preview(client, "drain", name)
+        if preview.warning:
+            require_confirmation(preview.warning)
         with client.unless_changed(preview.etag):
             answer = client.drain_server(name)
-        if preview.warning:
-            print_message(preview.warning)
         if not wait:
             pool_options.print_result(answer, f"{name} is {answer.state}")
             return

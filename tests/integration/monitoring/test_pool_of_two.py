@@ -65,7 +65,8 @@ def test_check_passes_with_two_servers_until_both_are_drained(make_pool):
     assert ADVICE not in pool.licraft("check", "--seen", "seen.json", at="alpha").stdout
 
     for name in ("alpha", "beta"):
-        assert pool.licraft("server", "drain", name, "--no-wait", at="alpha").returncode == 0
+        drained = pool.licraft("server", "drain", name, "--no-wait", "--yes", at="alpha")
+        assert drained.returncode == 0
     checked = pool.licraft("check", "--seen", "seen.json", "--json", at="alpha")
     assert checked.returncode == 1
     assert json.loads(checked.stdout)["health"]["code"] == "no_granting_server"

@@ -120,7 +120,10 @@ def test_a_drained_server_is_ready_only_while_the_others_have_failed(make_pool):
     pool.start(last)
     wait_for_status(503)
     wait_for(lambda: pool.get(last, "/readyz").status == 200, 30, "it is back")
-    pool.licraft("server", "drain", last, "--no-wait", at=last)
+    refused = pool.licraft("server", "drain", last, "--no-wait", at=last)
+    assert (refused.returncode, pool.state_of(last, by=last)) == (1, "up")
+    assert "all new checkouts are denied" in refused.stderr
+    pool.licraft("server", "drain", last, "--no-wait", "--yes", at=last)
     for name in pool.names:
         wait_for(lambda by=name: pool.state_of(last, by=by) == "draining", 30, "all are drained")
     wait_for(lambda: not pool.get(last, "/readyz").body["ready"], 30, "it stops granting")
