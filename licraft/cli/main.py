@@ -92,6 +92,7 @@ _SUGGESTIONS = {
     "keygen": "vendor keygen",
     "drain": "server drain",
     "checkin": "revoke",
+    "authorizations": "holders",
     "checkouts": "holders",
     "who": "holders",
     "backup": "pool save",
