@@ -177,11 +177,12 @@ def find_changed_files(
     """Return the names of the files that were added or changed since a backup.
 
     `saved` holds the files in the backup, and `surviving` those in the original pool directory.
+    Logs do not count, because they always change, and nothing depends on them.
     """
     return [
         name
         for name, file in sorted(surviving.items())
-        if name not in saved or saved[name].data != file.data
+        if not name.endswith(".log") and (name not in saved or saved[name].data != file.data)
     ]
 
 
