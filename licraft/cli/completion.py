@@ -65,9 +65,10 @@ class CompletableNameParam(click.types.StringParamType):
         with contextlib.suppress(Exception):
             options = ("token", "token_file", "ca", "connection", "pool_directory")
             given = {name: ctx.params.get(name) for name in options}
-            pool = _build_pool_options(
-                servers=ctx.params.get("servers") or (), as_json=False, **given
-            )
+            with ctx.scope(cleanup=False):  # No context is current during completion.
+                pool = _build_pool_options(
+                    servers=ctx.params.get("servers") or (), as_json=False, **given
+                )
             with pool.create_client() as client:
                 if self._kind == "server":
                     names = [server.name for server in client.pool().servers]

@@ -81,7 +81,7 @@ def test_finalizer_on_the_client_thread_does_not_block(pool):
                 client.checkout("cad")
             said.append(refused.value.code)
 
-        client.loop_thread.loop.call_soon_threadsafe(finalize)
+        client._loop_thread.loop.call_soon_threadsafe(finalize)
         wait_for(lambda: len(said) == 2)
         assert said == [False, "own_thread"]
         wait_for(lambda: not in_use(pool))
@@ -382,7 +382,7 @@ def test_unreferenced_seat_stays_checked_out_and_warns_at_the_next_heartbeat(poo
             beats = len(pool.members[0].calls(BEAT))
             clock.advance(20)
             wait_for(lambda: len(pool.members[0].calls(BEAT)) > beats)
-            client.loop_thread.dispatcher.enqueue_internal_function(told.set)
+            client._loop_thread.dispatcher.enqueue_internal_function(told.set)
             told.wait(20)
 
         told = threading.Event()
