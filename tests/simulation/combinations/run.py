@@ -217,12 +217,12 @@ async def _end_pool_held_seats(workload):
     for id, session in workload.sessions.items():
         asked = session.asked
         if id in state.bookings:
-            await workload.call(asked, "end_booking", id)
+            await workload.call(asked, "clients.bookings.end", id)
         elif id in state.pool_held and not state.pool_held[id].written_off:
             seat = await workload.call(asked, "take_offline", wire.write_request(asked))
             if not isinstance(seat, Problem):
                 key = parse_ticket(seat.ticket)[0].key
-                await workload.call(asked, "return_offline", id, OfflineReturn(key))
+                await workload.call(asked, "clients.offline.check_in", id, OfflineReturn(key))
 
 
 def _list_leftovers(pool):

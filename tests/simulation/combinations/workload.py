@@ -178,7 +178,8 @@ class Workload:
 
     async def _note_started_bookings(self, operation):
         await asyncio.sleep(_START_S)
-        for view in getattr(await self.call(operation, "bookings"), "bookings", ()):
+        listing = await self.call(operation, "clients.bookings.list_bookings")
+        for view in getattr(listing, "bookings", ()):
             session = self.sessions[view.id]
             if (session.status, view.state) == ("planned", "booked"):
                 self._note_held(session, view)
@@ -237,9 +238,13 @@ class Workload:
             case v.GiveBack() | v.WriteOff():
                 session.status = "ended"
                 if session.ticket is None:
-                    await call("end_booking", asked.id)
-                elif isinstance(operation, v.GiveBack) or await call("write_off", asked.id):
-                    await call("return_offline", asked.id, OfflineReturn(session.ticket.key))
+                    await call("clients.bookings.end", asked.id)
+                elif isinstance(operation, v.GiveBack) or await call(
+                    "admin.change_handlers.write_off_offline_seats", asked.id
+                ):
+                    await call(
+                        "clients.offline.check_in", asked.id, OfflineReturn(session.ticket.key)
+                    )
             case v.Reduce() if not session.is_resized:
                 feature = pick_feature(session.response, operation)
                 self.checker.freed_ids.add(f"{asked.id}/{feature}")
