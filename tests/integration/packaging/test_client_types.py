@@ -21,7 +21,7 @@ PATHS = [
 PROGRAM = """
 from typing import assert_type
 from licraft.client import Client
-from licraft.wire import FeatureView
+from licraft.schema.features import FeatureView
 
 with Client() as client:
     assert_type(client, Client)
