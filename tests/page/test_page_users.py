@@ -352,11 +352,15 @@ def test_a_row_shows_the_expiry_hour_west_of_utc_and_its_name_is_selectable(open
     expect(page.locator(".trouble")).to_contain_text("westward")
     expect(feature_row(page, "westward").locator(".notes")).to_contain_text(" at 17:00")
     name = page.get_by_role("button", name="westward", exact=True)
-    box = name.bounding_box()
-    page.mouse.move(box["x"], box["y"] + box["height"] / 2)
-    page.mouse.down()
-    page.mouse.move(box["x"] + box["width"], box["y"] + box["height"] / 2, steps=5)
-    page.mouse.up()
+    for _ in range(10):  # A live update can move the row from under the pointer.
+        box = name.bounding_box()
+        page.evaluate("getSelection().removeAllRanges()")
+        page.mouse.move(box["x"], box["y"] + box["height"] / 2)
+        page.mouse.down()
+        page.mouse.move(box["x"] + box["width"], box["y"] + box["height"] / 2, steps=5)
+        page.mouse.up()
+        if name.bounding_box() == box:
+            break
     assert page.evaluate("getSelection().toString()") == "westward"
     expect(name).to_have_attribute("aria-expanded", "false")
 

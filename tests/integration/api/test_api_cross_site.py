@@ -23,8 +23,9 @@ pytestmark = pytest.mark.real_time
 
 BODY = b'{"feature":"cad"}'
 CHECKOUT, DRAIN = "POST /v1/authorizations", "POST /v1/servers/beta/drain"
+NAMES = {"name": "cad", "server": "beta", "id": "x", "user": "ann", "vendor": "0b"}
 CHANGES = [
-    f"{call.method} {call.path.format(name='cad', server='beta', id='x', user='ann', vendor='0b')}"
+    f"{call.method} {call.path.format(action='revoke', **NAMES)}"
     for call in ROUTES
     if call.method != "GET"
 ]

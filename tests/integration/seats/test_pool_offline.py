@@ -103,7 +103,7 @@ def test_a_machine_with_an_offline_seat_takes_no_second_one(pool, licraft):
             assert in_use(pool) == 0
             with client.checkout("cad") as second:
                 assert (second.offline, second.until) == (False, None)
-                assert in_use(pool) == 1
+                wait_for(lambda: in_use(pool) == 1)  # Another server may have granted it.
         with client.checkout("cad") as seat:
             assert seat.offline, "it is free again"
         with client.checkout("sim") as other:

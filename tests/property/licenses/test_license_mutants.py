@@ -33,7 +33,11 @@ MUTANTS = [
     ),
     Mutant(
         "a code is added to whatever file there is by then",
-        {(manager, "InstallLicense"): lambda license, base=None: InstallLicense(license)},
+        {
+            (manager, "InstallLicense"): lambda license, base=None, rollback_to=None: (
+                InstallLicense(license, None, rollback_to)
+            )
+        },
     ),
     Mutant(
         "a file takes the place of all vendors' codes",
