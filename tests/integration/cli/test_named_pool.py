@@ -1,5 +1,8 @@
 """A command changes the pool that the user names, and gives that pool's token to no other."""
 
+from http.server import BaseHTTPRequestHandler, HTTPServer
+from threading import Thread
+
 import pytest
 from support.real.processes import POOL
 
@@ -47,3 +50,23 @@ def test_a_directory_and_variables_of_different_pools_change_nothing(pools, tmp_
     empty = production.licraft("server", "remove", "beta", "--yes", "--dir", str(tmp_path))
     assert (empty.returncode, "has no server configuration" in empty.stderr) == (2, True)
     assert list_states(production) == {"alpha": "up", "beta": "up"}
+
+
+def test_an_address_without_a_scheme_gets_no_token_if_it_expects_https(make_pool):
+    pool = make_pool({"cad": 2}, servers=1)
+    heard = []
+
+    class HttpsPort(BaseHTTPRequestHandler):
+        def do_GET(self):
+            heard.append(self.headers["authorization"])
+            self.send_error(421)
+
+    with HTTPServer(("127.0.0.1", 0), HttpsPort) as server:
+        Thread(target=server.serve_forever, daemon=True).start()
+        for address in (f"127.0.0.1:{server.server_port}", f"{server.server_port}@127.0.0.1"):
+            assert pool.licraft("audit", "show", "--server", address).returncode
+        server.shutdown()
+    assert heard
+    assert not any(pool.admin in header for header in heard)
+    plain = pool.licraft("audit", "show", "--server", pool.urls["alpha"].removeprefix("http://"))
+    assert plain.returncode == 0, plain.stderr

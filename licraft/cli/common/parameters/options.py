@@ -123,12 +123,20 @@ def with_connection_options[**P, R](
         pool_options.source = source
         pool_options.features = _list_named_features(options)
         pool_options.takes_seats = command.__name__ in _SEAT_COMMANDS
+        if token and urls and not pool_options.takes_seats and _is_scheme_omitted(servers):
+            pool_options.is_token_unverified = True
         return command(pool_options, *args, **options)
 
     wrapped: Callable[..., R] = with_pool
     for option in reversed(_POOL_OPTIONS):
         wrapped = option(wrapped)
     return wrapped
+
+
+def _is_scheme_omitted(servers: tuple[str, ...]) -> bool:
+    """Return whether HTTP is only implied for a server, which may then expect HTTPS."""
+    text = ",".join(servers) or os.environ.get("LICRAFT_SERVERS", "")
+    return any(part.strip() and "://" not in part for part in re.split("[,;]", text))
 
 
 def _is_directory_given(context: click.Context) -> bool:
