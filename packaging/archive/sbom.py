@@ -61,6 +61,7 @@ _MANUAL = r"^/licraft-manual-[^/]+/"
 # fmt: off
 EMBEDDED = [
     Embedded("npm/htm", "Apache-2.0", r"/web/vendor/htm-\d", _WEB_VERSION),
+    Embedded("npm/oauth4webapi", "MIT", r"/web/vendor/oauth4webapi-\d", _WEB_VERSION),
     Embedded("npm/preact", "MIT", r"/web/vendor/preact-(hooks-)?\d", _WEB_VERSION),
     Embedded("npm/%40preact/signals", "MIT", r"/web/vendor/signals-\d", _WEB_VERSION),
     Embedded("npm/%40preact/signals-core", "MIT", r"/web/vendor/signals-core-\d", _WEB_VERSION),

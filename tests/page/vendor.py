@@ -69,6 +69,12 @@ UPLOT = Library(
     {"uplot.js": "dist/uPlot.iife.min.js", "uplot.css": "dist/uPlot.min.css"},
     export="uPlot",
 )
+OAUTH = Library(
+    "oauth4webapi",
+    "3.8.11",
+    "LN3v7x3ubNVyVRwzLPTyOlZRE8lBSt1Cc+UBd0XrXmNanbFd0RIRj2HL6um+9jKkulksczsXRIIrqw8PiDeFCQ==",
+    {"oauth4webapi.js": "build/index.js"},
+)
 AXE = Library(
     "axe-core",
     "4.14.2",
@@ -76,7 +82,7 @@ AXE = Library(
     {"axe.js": "axe.min.js"},
     directory=TESTS,
 )
-LIBRARIES = (PREACT, SIGNALS_CORE, SIGNALS, HTM, UPLOT, AXE)
+LIBRARIES = (PREACT, SIGNALS_CORE, SIGNALS, HTM, UPLOT, OAUTH, AXE)
 
 IMPORTS = {
     "preact": (PREACT, "preact.js"),
@@ -130,7 +136,7 @@ def main() -> None:
             text = rewrite_for_browser(library, package[source].decode())
             (library.directory / versioned_name(library, name)).write_text(text)
         license = f"{library.name.rpartition('/')[2]}-{library.version}.LICENSE"
-        (library.directory / license).write_bytes(package["LICENSE"])
+        (library.directory / license).write_bytes(package.get("LICENSE") or package["LICENSE.md"])
     for directory in (PAGE, TESTS):
         sums = [
             f"{hashlib.sha256(path.read_bytes()).hexdigest()}  {path.name}\n"
