@@ -217,11 +217,6 @@ _ROUTE_SECTIONS = {
     "health": "Health and diagnostics",
 }
 """The title for each module of `licraft.api.routes`."""
-_EXTRA_CALLERS = {
-    "readers": "; also the role `reads`",
-    "guests": "; also the role `reads`, and guests of a public pool",
-    "guests with names": "; also the role `reads`, and guests who may see names",
-}
 
 
 def describe_endpoints() -> Iterator[str]:
@@ -239,8 +234,9 @@ def describe_endpoints() -> Iterator[str]:
     for path, operations in build_openapi_document()["paths"].items():
         for method, operation in operations.items():
             name = operation["operationId"]
-            callers = routes[name].effective_extra_callers.value if name in routes else "readers"
-            lines = _describe_operation(operation, _EXTRA_CALLERS.get(callers, ""))
+            roles = routes[name].audience.roles if name in routes else {"reads"}
+            extra = "".join(f", or the role `{r}`" for r in ("helpdesk", "reads") if r in roles)
+            lines = _describe_operation(operation, extra)
             entry = "\n   ".join([f".. http:{method}:: {path}", "", *lines])
             sections[titles[name] if name in routes else _ROUTE_SECTIONS["health"]].append(entry)
     for title, entries in sections.items():

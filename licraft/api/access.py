@@ -3,22 +3,34 @@
 import asyncio
 import hashlib
 import hmac
+import time
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from enum import Enum
 from urllib.parse import unquote_to_bytes
 
 from licraft.api.http.response import Response
-from licraft.api.roles import ExtraAllowedRoles
+from licraft.api.roles import Audience, Caller
 from licraft.core.command_outcomes import DenialCode
-from licraft.schema.administrators import ADMINISTERS, Me
-from licraft.schema.problems import FINGERPRINT_PREFIX, SEND_TOKEN, TOKEN_UNKNOWN, Problem
+from licraft.schema.administrators import ADMINISTERS, CLIENT, GUEST, HELPDESK, READS
+from licraft.schema.problems import (
+    FINGERPRINT_PREFIX,
+    SEND_TOKEN,
+    TOKEN_EXPIRED,
+    TOKEN_UNKNOWN,
+    Problem,
+)
 from licraft.server.admin.changes.administrators import AccessSettings
 from licraft.server.consensus.admin_identity import AdminRequester
+from licraft.util.clock import format_timestamp
 
 _MAX_USER_CHARS = 128
 _MAX_USER_BYTES = 1024
 _FINGERPRINT_HEADER = f"Bearer {FINGERPRINT_PREFIX}".encode()
+_RECHECK_S = 30.0
+"""Timers follow the monotonic clock, so a long one would miss a step of the wall clock."""
+_ANYBODY = Caller(ADMINISTERS)
+"""Every caller of a pool that has no tokens."""
 
 
 class AccessLevel(Enum):
@@ -56,131 +68,102 @@ class SharedTokens:
         return cls(admin=frozenset([admin]), client=frozenset([client]))
 
 
-type _PendingRequest = tuple[
-    AccessLevel, bytes | None, ExtraAllowedRoles, Callable[[Problem], Response]
-]
-"""A running request's access rules, Authorization header and rejection response builder."""
+type _PendingRequest = tuple[Audience, bytes | None, Callable[[Problem], Response]]
+"""A running request's audience, Authorization header and rejection response builder."""
+
+type TokenVerifier = Callable[[bytes], Caller | Problem | None]
+"""Identifies the owner of a bearer token, or returns None for a token that is not of its kind."""
 
 
 class AccessControl:
-    """Checks the Authorization header of each request against the valid tokens.
+    """Identifies the caller of each request by the Authorization header, and checks their role.
 
     If the pool has no tokens, every request is authorized.
     """
 
     def __init__(self, tokens: SharedTokens | None) -> None:
         self._pending: dict[asyncio.Future[Response], _PendingRequest] = {}
+        self._tokens = tokens
         self._settings = AccessSettings()
-        self._administrators: dict[str, tuple[str, str]] = {}
-        """The name and role of each administrator, keyed by the SHA-256 of their token."""
-        self.set_tokens(tokens)
+        self._shared: list[tuple[bytes, Caller]] = []
+        """The Authorization header of each shared token, with its caller."""
+        self._people: dict[str, Caller] = {}
+        """The owner of each personal token, keyed by the token's SHA-256."""
+        self._verifier: TokenVerifier | None = None
+        self._update_callers()
 
     def set_tokens(self, tokens: SharedTokens | None) -> None:
-        """Replace the access tokens that all administrators or all clients share.
-
-        Requests in progress are rejected if their access token is no longer valid.
-        """
-        self._allows_all = tokens is None
-        self._client_headers = _build_bearer_headers(tokens.client) if tokens else ()
-        self._admin_headers = _build_bearer_headers(tokens.admin) if tokens else ()
-        for future in self._pending:
-            self._reject_if_unauthorized(future)
+        """Replace the access tokens that all administrators or all clients share."""
+        self._tokens = tokens
+        self._update_callers()
 
     def set_access_settings(self, settings: AccessSettings) -> None:
-        """Replace the list of administrators and the settings for callers without a token.
-
-        Requests in progress are rejected if the new settings no longer allow them.
-        """
+        """Replace the personal tokens, and the settings for who sees what."""
         self._settings = settings
-        self._administrators = {
-            a.sha256: (name, a.role) for name, a in settings.administrators.items()
+        self._update_callers()
+
+    def set_verifier(self, verifier: TokenVerifier | None) -> None:
+        """Replace the function that is given every bearer token that is not the pool's own."""
+        self._verifier = verifier
+        self._update_callers()
+
+    def _update_callers(self) -> None:
+        """Apply changed credentials, and reject the running requests that they no longer allow."""
+        self._shared = []
+        if (tokens := self._tokens) is not None:
+            for role, accepted in ((ADMINISTERS, tokens.admin), (CLIENT, tokens.client)):
+                self._shared += [
+                    (header, Caller(role, fingerprint=_token_sha256(header)[:8]))
+                    for header in _build_bearer_headers(accepted)
+                ]
+        self._people = {
+            each.sha256: Caller(each.role, name, fingerprint=each.sha256[:8])
+            for name, each in self._settings.administrators.items()
         }
         for future in self._pending:
             self._reject_if_unauthorized(future)
 
-    def watch_for_token_revocation(
-        self,
-        access: AccessLevel,
-        authorization: bytes | None,
-        reply: Callable[[Problem], Response],
-        extra_roles: ExtraAllowedRoles = ExtraAllowedRoles.NOBODY,
-    ) -> asyncio.Future[Response]:
-        """Return a future that completes if a running request loses its authorization.
-
-        The future's result is the error response that `reply` builds. Cancel the future when the
-        request has finished.
-        """
-        future: asyncio.Future[Response] = asyncio.get_running_loop().create_future()
-        self._pending[future] = access, authorization, extra_roles, reply
-        future.add_done_callback(self._pending.pop)
-        self._reject_if_unauthorized(
-            future
-        )  # The tokens may have changed while the body was arriving.
-        return future
-
-    def _reject_if_unauthorized(self, pending_response: asyncio.Future[Response]) -> None:
-        """Complete a running request's future with an error if it is no longer authorized."""
-        access, authorization, also, reply = self._pending[pending_response]
-        refused = self.check_authorization(access, authorization, also)
-        if refused is not None and not pending_response.done():
-            pending_response.set_result(reply(refused))
-
-    def check_authorization(
-        self,
-        access: AccessLevel,
-        authorization: bytes | None,
-        extra_roles: ExtraAllowedRoles = ExtraAllowedRoles.NOBODY,
-    ) -> Problem | None:
-        """Return None if an Authorization header grants access, or else a 401 or 403 error."""
-        if self._allows_all or access is AccessLevel.OPEN:
-            return None
+    def authenticate(self, authorization: bytes | None) -> Caller | Problem:
+        """Return the caller that an Authorization header identifies, or why it is refused."""
+        if self._tokens is None:
+            return _ANYBODY
         if authorization is None:
-            names = (
-                extra_roles is ExtraAllowedRoles.GUESTS_WITH_NAMES and self._settings.public_names
-            )
-            if self._settings.public and (extra_roles is ExtraAllowedRoles.GUESTS or names):
-                return None
-            return _build_not_authorized_error(
-                401,
-                "this request needs an access token: use your administrator's connection file "
-                "instead of a server address, or set LICRAFT_TOKEN "
-                "(HTTP: 'Authorization: Bearer TOKEN')",
-            )
-        if access is AccessLevel.ANY:
-            # Fast path, taken by every new client connection: compare the raw header without
-            # parsing.
-            for expected in self._client_headers:
-                if hmac.compare_digest(authorization, expected):
-                    return None
+            return Caller(GUEST, sees_names=self._settings.public and self._settings.public_names)
         header = _normalize_header(authorization)
-        if _matches_any_header(header, self._admin_headers):
-            return None
-        person = self._administrators.get(_token_sha256(header))
-        if person is not None:
-            if person[1] == ADMINISTERS or extra_roles is ExtraAllowedRoles.READERS:
-                return None
-            return _build_not_authorized_error(403, f"the token of {person[0]} is read-only")
-        if not _matches_any_header(header, self._client_headers):
+        if (shared := self._find_shared_token(header)) is not None:
+            return shared
+        caller: Caller | Problem | None = self._people.get(_token_sha256(header))
+        if caller is None and self._verifier is not None and header.startswith(b"Bearer "):
+            caller = self._verifier(header.removeprefix(b"Bearer "))
+        if caller is None:
             return self._reject_unknown_token(header)
-        if access is AccessLevel.ANY:
-            return None
-        reader = ", or the token of a reader" if extra_roles is ExtraAllowedRoles.READERS else ""
-        return _build_not_authorized_error(403, f"this request needs the admin token{reader}")
+        if isinstance(caller, Problem) or caller.expires_s is None:
+            return caller
+        if time.time() < caller.expires_s:
+            return caller
+        kind = "sign-in" if caller.subject else "token"
+        advice = "sign in again" if caller.subject else "create a new one, or ask an administrator"
+        detail = f"the {kind} of {caller.name} expired at {format_timestamp(caller.expires_s)}"
+        return Problem(401, DenialCode.NOT_AUTHORIZED, f"{detail}: {advice}", cause=TOKEN_EXPIRED)
+
+    def _find_shared_token(self, header: bytes) -> Caller | None:
+        for expected, caller in self._shared:
+            if hmac.compare_digest(header, expected):  # Constant time, against timing attacks.
+                return caller
+        return None
 
     def _reject_unknown_token(self, header: bytes) -> Problem:
         if header.startswith(_FINGERPRINT_HEADER):
             return self._check_fingerprint(header.removeprefix(_FINGERPRINT_HEADER))
         detail = "the access token is not one of this pool's: check the token file"
-        unquoted = header.translate(None, b"\"'")
-        if _matches_any_header(unquoted, (*self._client_headers, *self._admin_headers)):
+        if self._find_shared_token(header.translate(None, b"\"'")) is not None:
             detail = "the access token is in quotes: send it without them"
         return _build_not_authorized_error(401, detail)
 
     def _check_fingerprint(self, fingerprint: bytes) -> Problem:
         """Reject a request, and say whether it would succeed with the fingerprint's token."""
-        shared = (*self._client_headers, *self._admin_headers)
-        known = [digest[:8] for digest in (*map(_token_sha256, shared), *self._administrators)]
-        if _matches_any_header(fingerprint, tuple(each.encode() for each in known)):
+        known = [*(caller for _, caller in self._shared), *self._people.values()]
+        if any(hmac.compare_digest(fingerprint, each.fingerprint.encode()) for each in known):
             return _build_not_authorized_error(401, SEND_TOKEN)
         detail = (
             "the given access token is not one of this pool's, so it was not sent: name the "
@@ -188,53 +171,86 @@ class AccessControl:
         )
         return Problem(401, DenialCode.NOT_AUTHORIZED, detail, cause=TOKEN_UNKNOWN)
 
-    def identify_requester(
-        self, authorization: bytes | None, user: bytes, address: str
-    ) -> AdminRequester:
-        """Describe the caller of a request for the audit log.
-
-        The description holds the role and fingerprint of the caller's access token, and the user
-        name that the caller claims. That name is not authenticated: `user` is just the
-        `Licraft-User` header, in percent-encoded UTF-8.
-        """
-        who = "anybody"
-        if not self._allows_all:
-            header = _normalize_header(authorization or b"")
-            digest = _token_sha256(header)
-            if (person := self._administrators.get(digest)) is not None:
-                return AdminRequester(f"{person[0]} ({person[1]} {digest[:8]})", address)
-            who = (
-                f"{'admin' if _matches_any_header(header, self._admin_headers) else 'client'} "
-                f"{digest[:8]}"
-            )
-        name = unquote_to_bytes(user[:_MAX_USER_BYTES]).decode("utf-8", "replace")
-        name = "".join(c for c in name if c.isprintable())[:_MAX_USER_CHARS]
-        return AdminRequester(f"{who} ({name})" if name else who, address)
-
-    def describe_caller(self, authorization: bytes | None) -> Me | Problem:
-        """Return the caller's role and what the caller may see.
-
-        Return an error response instead if the caller's access token is invalid.
-        """
-        admitted = self._settings
-        if authorization is None and not self._allows_all:
-            names = admitted.public and admitted.public_names
-            return Me("guest", "", admitted.public, names, admitted.contact)
-        refused = self.check_authorization(
-            AccessLevel.ANY, authorization, ExtraAllowedRoles.READERS
+    def check_access(self, audience: Audience, caller: Caller | Problem) -> Problem | None:
+        """Return None if a result of `authenticate` is in the audience, or else the error."""
+        if isinstance(caller, Problem):
+            return caller
+        is_admitted = caller.role in audience.roles and (
+            caller.sees_names or not audience.needs_names
         )
-        if refused is not None:
-            return refused
-        name = ""
-        role = ADMINISTERS
-        if not self._allows_all:
-            header = _normalize_header(authorization or b"")
-            by_file = (
-                "",
-                ADMINISTERS if _matches_any_header(header, self._admin_headers) else "client",
+        if is_admitted and (caller.role != GUEST or self._settings.public):
+            return None
+        if caller.role == GUEST:
+            return _build_not_authorized_error(
+                401,
+                "this request needs an access token: use your administrator's connection file "
+                "instead of a server address, or set LICRAFT_TOKEN "
+                "(HTTP: 'Authorization: Bearer TOKEN')",
             )
-            name, role = self._administrators.get(_token_sha256(header), by_file)
-        return Me(role, name, True, True, admitted.contact)
+        if caller.role == READS:
+            return _build_not_authorized_error(403, f"the token of {caller.name} is read-only")
+        if caller.role == HELPDESK:
+            return refuse_helpdesk(caller)
+        reader = ", or the token of a reader" if READS in audience.roles else ""
+        return _build_not_authorized_error(403, f"this request needs the admin token{reader}")
+
+    def watch_for_token_revocation(
+        self,
+        audience: Audience,
+        authorization: bytes | None,
+        reply: Callable[[Problem], Response],
+    ) -> asyncio.Future[Response]:
+        """Return a future that completes if a running request loses its authorization.
+
+        That is when its credential is revoked or expires, or when the settings no longer allow it.
+        The future's result is the error response that `reply` builds. Cancel the future when the
+        request has finished.
+        """
+        future: asyncio.Future[Response] = asyncio.get_running_loop().create_future()
+        self._pending[future] = audience, authorization, reply
+        future.add_done_callback(self._pending.pop)
+        self._recheck_until_expiry(future)
+        return future
+
+    def _recheck_until_expiry(self, future: asyncio.Future[Response]) -> None:
+        if (expires_s := self._reject_if_unauthorized(future)) is not None:
+            delay_s = min(expires_s - time.time(), _RECHECK_S)
+            future.get_loop().call_later(delay_s, self._recheck_until_expiry, future)
+
+    def _reject_if_unauthorized(self, future: asyncio.Future[Response]) -> float | None:
+        """Reject a running request that is no longer authorized, or return when that will be."""
+        if future.done():
+            return None
+        audience, authorization, reply = self._pending[future]
+        caller = self.authenticate(authorization)
+        if (refused := self.check_access(audience, caller)) is not None:
+            future.set_result(reply(refused))
+        return caller.expires_s if refused is None and isinstance(caller, Caller) else None
+
+
+def describe_requester(caller: Caller, user: bytes, address: str) -> AdminRequester:
+    """Describe the caller of a request for the audit log.
+
+    A shared token is followed by the user name that the caller claims. That name is not
+    authenticated: `user` is just the `Licraft-User` header, in percent-encoded UTF-8.
+    """
+    if caller.name:
+        credential = f"subject {caller.subject}" if caller.subject else caller.fingerprint
+        return AdminRequester(f"{caller.name} ({caller.role} {credential})", address)
+    role = "admin" if caller.role == ADMINISTERS else caller.role
+    who = f"{role} {caller.fingerprint}" if caller.fingerprint else "anybody"
+    name = unquote_to_bytes(user[:_MAX_USER_BYTES]).decode("utf-8", "replace")
+    name = "".join(c for c in name if c.isprintable())[:_MAX_USER_CHARS]
+    return AdminRequester(f"{who} ({name})" if name else who, address)
+
+
+def refuse_helpdesk(caller: Caller) -> Problem:
+    """Return the error for a request that the role `helpdesk` does not allow."""
+    detail = (
+        f"{caller.name} has the role helpdesk, which can only see current use, revoke seats, "
+        "reorder the queue and assign named users"
+    )
+    return _build_not_authorized_error(403, detail)
 
 
 def _token_sha256(header: bytes) -> str:
@@ -245,11 +261,6 @@ def _token_sha256(header: bytes) -> str:
 
 def _build_bearer_headers(tokens: Iterable[str]) -> tuple[bytes, ...]:
     return tuple(b"Bearer " + token.encode("ascii") for token in sorted(tokens))
-
-
-def _matches_any_header(header: bytes, accepted: tuple[bytes, ...]) -> bool:
-    """Compare `header` with the accepted headers in constant time, to prevent timing attacks."""
-    return any(hmac.compare_digest(header, expected) for expected in accepted)
 
 
 def _normalize_header(authorization: bytes) -> bytes:

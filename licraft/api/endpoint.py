@@ -10,7 +10,7 @@ from collections.abc import Awaitable, Callable, Coroutine, Mapping
 from dataclasses import replace
 from typing import Any, Final
 
-from licraft.api.access import AccessControl, AccessLevel
+from licraft.api.access import AccessControl, AccessLevel, describe_requester
 from licraft.api.concurrency_limit import ConcurrencyLimit
 from licraft.api.etags import wrap_with_etag
 from licraft.api.guests import guest_route_variants
@@ -24,7 +24,7 @@ from licraft.api.http.decoding import (
 )
 from licraft.api.http.encoding import build_problem_response, build_response
 from licraft.api.http.response import Response
-from licraft.api.roles import CURRENT_CALLER, ExtraAllowedRoles
+from licraft.api.roles import CURRENT_CALLER, Caller
 from licraft.api.route_declaration import Route, RouteHandler
 from licraft.core.command_outcomes import DenialCode
 from licraft.errors import InvariantBroken, NotExecuted, OutcomeUnknown, Overloaded
@@ -48,27 +48,34 @@ class Endpoint:
         self.route = route
         self._server = server
         self._access = access
-        self._extra_callers = route.effective_extra_callers
+        self._audience = route.audience
+        self._is_open = route.access is AccessLevel.OPEN
         handler = wrap_with_etag(route)
         self._handler: RouteHandler = (
             ConcurrencyLimit(handler) if route.method == "GET" else handler
         )
         self._success_status = next(iter(route.responses))
         self._decode = _make_body_decoder(route.request)
-        forms = (
-            list(guest_route_variants(replace(route, has_etag=False)))
-            if route.extra_callers is ExtraAllowedRoles.NOBODY
-            else []
-        )
-        self.guest_endpoints: list[Endpoint] = [Endpoint(form, server, access) for form in forms]
-        """Variants for callers without a token. The first one that allows guests is used."""
+        forms = () if route.restricted_to else guest_route_variants(replace(route, has_etag=False))
+        self._variants: list[Endpoint] = [Endpoint(form, server, access) for form in forms]
+        """Redacted variants for callers who may not use this one, the least redacted first."""
 
-    def check_authorization(self, authorization: bytes | None) -> Response | None:
-        """Return an error response if the Authorization header does not allow this route."""
-        refused = self._access.check_authorization(
-            self.route.access, authorization, self._extra_callers
-        )
-        return None if refused is None else build_problem_response(refused)
+    def authorize(self, authorization: bytes | None) -> Endpoint | Problem:
+        """Return this endpoint or the variant of it that a caller may use, or else the error."""
+        if self._is_open:
+            return self
+        caller = self._access.authenticate(authorization)
+        if (refused := self._access.check_access(self._audience, caller)) is None:
+            return self
+        for variant in self._variants:
+            if self._access.check_access(variant._audience, caller) is None:
+                return variant
+        return refused
+
+    def is_authorization_lasting(self, authorization: bytes | None) -> bool:
+        """Return whether a credential stays valid until the pool's tokens or settings change."""
+        caller = self._access.authenticate(authorization)
+        return isinstance(caller, Caller) and caller.expires_s is None
 
     def too_large_response(self) -> Response:
         """Return the 413 response for a body that exceeds this route's size limit."""
@@ -76,15 +83,16 @@ class Endpoint:
         return build_problem_response(Problem(413, DenialCode.TOO_LARGE, detail))
 
     def watch_for_token_revocation(self, authorization: bytes | None) -> asyncio.Future[Response]:
-        """Return a future that completes if the caller's access token is revoked mid-request.
+        """Return a future that completes if the caller's credential ends mid-request.
 
         The future's result is the error response to send. Cancel the future when the request has
         finished.
         """
-        if self.route.name == "reload_server":  # A reload may revoke its own caller's token.
+        # A reload may revoke its own caller's token.
+        if self._is_open or self.route.name == "reload_server":
             return asyncio.get_running_loop().create_future()
         return self._access.watch_for_token_revocation(
-            self.route.access, authorization, self._interrupted_response, self._extra_callers
+            self._audience, authorization, self._interrupted_response
         )
 
     def _interrupted_response(self, refused: Problem) -> Response:
@@ -100,15 +108,21 @@ class Endpoint:
             refused = Problem(503, DenialCode.OUTCOME_UNKNOWN, detail)
         return build_problem_response(refused)
 
-    def record_requester(self, authorization: bytes | None, user: bytes, address: str) -> None:
+    def record_requester(
+        self, authorization: bytes | None, user: bytes, address: str
+    ) -> Response | None:
         """Store the caller's identity in the context of the current request.
 
         The audit log records it, and handlers use it to decide what to hide from the caller.
+        Return an error response if the credential has ended while the body was arriving.
         """
-        if self.route.access is AccessLevel.ADMIN:
-            REQUESTER.set(self._access.identify_requester(authorization, user, address))
-        elif self.route.access is AccessLevel.OPEN or self.route.method == "GET":
-            CURRENT_CALLER.set(self._access.describe_caller(authorization))
+        caller = self._access.authenticate(authorization)
+        if not self._is_open and (refused := self._access.check_access(self._audience, caller)):
+            return build_problem_response(refused)
+        CURRENT_CALLER.set(caller)
+        if self.route.access is AccessLevel.ADMIN and isinstance(caller, Caller):
+            REQUESTER.set(describe_requester(caller, user, address))
+        return None
 
     def handle(
         self, body: bytes, path: Mapping[str, str] = _NO_PARAMETERS, query: bytes = b""

@@ -15,11 +15,12 @@ from msgspec import UnsetType
 
 from licraft.alerts.alerts import needs_attention
 from licraft.alerts.verdict import judge_pool
-from licraft.api.roles import ExtraAllowedRoles
+from licraft.api.roles import Audience
 from licraft.api.route_declaration import Route, RouteHandler
 from licraft.api.routes.checkouts import list_checkouts
 from licraft.api.routes.queue import list_waiting
 from licraft.core.command_outcomes import DenialCode
+from licraft.schema.administrators import GUEST
 from licraft.schema.checkout_dry_run import Check
 from licraft.schema.checkouts import AuthorizationList, AuthorizationView, ClientInfo
 from licraft.schema.events import BOOKING_PREFIX, LINGERING, EventKind, EventList, PoolEvent
@@ -34,6 +35,8 @@ from licraft.server.health.failover_records import add_text, remove_names
 from licraft.server.license_server import LicenseServer
 from licraft.server.usage.anonymize import KINDS_WITH_SAFE_TEXT
 
+_GUESTS = Audience(frozenset([GUEST]))
+_GUESTS_WITH_NAMES = replace(_GUESTS, needs_names=True)
 _UNREDACTED_ROUTES = ("features", "feature", "feature_changes", "history", "transfers")
 _ROUTES_WITH_NAMES = (
     *("list_authorizations", "queue", "denials", "check", "rules"),
@@ -59,20 +62,20 @@ _NAME_FILTER_PROBLEM = Problem(
 def guest_route_variants(route: Route) -> Iterator[Route]:
     """Yield the variants of a route that guests may use, the least redacted first."""
     if route.name in _UNREDACTED_ROUTES:
-        yield replace(route, extra_callers=ExtraAllowedRoles.GUESTS)
+        yield replace(route, restricted_to=_GUESTS)
     if route.name in _ROUTES_WITH_NAMES:
-        yield replace(route, extra_callers=ExtraAllowedRoles.GUESTS_WITH_NAMES)
+        yield replace(route, restricted_to=_GUESTS_WITH_NAMES)
     if route.name == "events":
         yield replace(
             route,
             handler=_event_stream_handler(_filter_public_event),
-            extra_callers=ExtraAllowedRoles.GUESTS_WITH_NAMES,
+            restricted_to=_GUESTS_WITH_NAMES,
         )
     if (nameless := _anonymized_handler(route)) is not None:
         yield replace(
             route,
             handler=_forbid_filtering_by_name(nameless),
-            extra_callers=ExtraAllowedRoles.GUESTS,
+            restricted_to=_GUESTS,
         )
 
 

@@ -1,30 +1,43 @@
-"""The roles that may use a route without the pool's shared admin or client token.
-
-These are named administrators, who have personal tokens, and guests, who have no token.
-"""
+"""The caller of a request, and the callers that a route admits."""
 
 from contextvars import ContextVar
-from enum import Enum
+from dataclasses import dataclass
 
-from licraft.schema.administrators import Me
+from licraft.schema.administrators import ADMINISTERS, READS
 from licraft.schema.problems import Problem
 
 
-class ExtraAllowedRoles(Enum):
-    """The roles that may use a route without the pool's shared admin or client token.
+@dataclass(frozen=True, slots=True)
+class Caller:
+    """Whoever sent a request, as their credential shows it."""
 
-    Administrators whose personal token gives full access are not listed, because they may use every
-    route.
-    """
+    role: str
+    name: str = ""
+    """The person's name. It is empty for guests and for the pool's shared tokens."""
+    subject: str = ""
+    """The identity provider's ID for a person who has signed in there."""
+    expires_s: float | None = None
+    """The Unix time from which the credential is refused, if it has an end."""
+    fingerprint: str = ""
+    """Identifies an access token in the audit log."""
+    sees_names: bool = True
+    """Whether the caller may see user and host names."""
 
-    NOBODY = "nobody"
-    READERS = "readers"
-    """People whose personal token has the read-only role."""
-    GUESTS = "guests"
-    """Callers without a token, if the pool is public."""
-    GUESTS_WITH_NAMES = "guests with names"
-    """Callers without a token, if the pool is public and shows user and host names publicly."""
+    @property
+    def sees_history(self) -> bool:
+        """Whether the caller may see who used seats in the past, and what administrators did."""
+        return self.role in (ADMINISTERS, READS)
 
 
-CURRENT_CALLER: ContextVar[Me | Problem | None] = ContextVar("licraft_me", default=None)
-"""The caller of a GET that needs no admin token, or the problem with the caller's token."""
+@dataclass(frozen=True, slots=True)
+class Audience:
+    """The callers that may use a route."""
+
+    roles: frozenset[str]
+    needs_names: bool = False
+    """Whether the route is only for those of them who may see user and host names."""
+
+
+CURRENT_CALLER: ContextVar[Caller | Problem | None] = ContextVar("licraft_caller", default=None)
+"""The caller of the request that is being handled. On an open route, it can be the problem with
+the caller's token. It is not set for a request whose headers were cached."""

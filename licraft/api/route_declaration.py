@@ -5,8 +5,9 @@ from dataclasses import dataclass
 from typing import Any
 
 from licraft.api.access import AccessLevel
-from licraft.api.roles import ExtraAllowedRoles
+from licraft.api.roles import Audience
 from licraft.core.command_outcomes import DenialCode
+from licraft.schema.administrators import ADMINISTERS, CLIENT, HELPDESK, READS
 from licraft.schema.fields import MAX_BODY_BYTES, MAX_LICENSE_BYTES, MAX_POLICY_CHARS
 from licraft.schema.named_users import UserListText
 from licraft.schema.policies import PolicyRequest
@@ -18,6 +19,11 @@ from licraft.server.license_server import LicenseServer
 
 _POSTS_FOR_READERS = ("preview_license", "preview_policy", "ask", "verify_statement")
 _GETS_NOT_FOR_READERS = ("saved", "server_log", "connection_file", "preview_change")
+_ADMIN_ROUTES_FOR_HELPDESK = (
+    *("remove_authorization", "serve_first", "preview_change", "make_change"),
+    *("add_named_user", "remove_named_user", "parse_user_list"),
+)
+"""The helpdesk may also use the routes that both clients and readers may use."""
 
 RouteHandler = Callable[[LicenseServer, Any, Mapping[str, str]], Any]
 """A function that handles a request, given the server, the decoded body and the parameters.
@@ -70,28 +76,25 @@ class Route:
     parameters: tuple[Parameter, ...] = ()
     media_type: str = "application/json"
     """The media type of the response."""
-    extra_callers: ExtraAllowedRoles = ExtraAllowedRoles.NOBODY
-    """Who may use the route in addition to the holders of the token that `access` requires."""
+    restricted_to: Audience | None = None
+    """The audience of a redacted variant of a route (see `guests`)."""
     details: str = ""
     """What the summary and the types do not say, for the OpenAPI document and the manual."""
     has_etag: bool = False
     """Whether changes are based on the response. Such a route must change nothing itself."""
 
     @property
-    def effective_extra_callers(self) -> ExtraAllowedRoles:
-        """The roles that may use this route without the pool's shared admin or client token.
-
-        By default, read-only administrators may use a route that changes nothing. A route can
-        override the default by declaring `extra_callers`.
-        """
-        is_read_only = (
-            self.method == "GET" and self.name not in _GETS_NOT_FOR_READERS
-        ) or self.name in _POSTS_FOR_READERS
-        return (
-            ExtraAllowedRoles.READERS
-            if is_read_only and self.extra_callers is ExtraAllowedRoles.NOBODY
-            else self.extra_callers
-        )
+    def audience(self) -> Audience:
+        """The callers that may use this route, unless it is open to everyone."""
+        if self.restricted_to is not None:
+            return self.restricted_to
+        roles = {ADMINISTERS} if self.access is AccessLevel.ADMIN else {ADMINISTERS, CLIENT}
+        is_get = self.method == "GET"
+        if (is_get and self.name not in _GETS_NOT_FOR_READERS) or self.name in _POSTS_FOR_READERS:
+            roles.add(READS)
+        if {CLIENT, READS} <= roles or self.name in _ADMIN_ROUTES_FOR_HELPDESK:
+            roles.add(HELPDESK)
+        return Audience(frozenset(roles))
 
     @property
     def max_body_bytes(self) -> int:

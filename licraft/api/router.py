@@ -60,7 +60,9 @@ class RoutedRequest:
         """Handle the request. Call this in a separate `contextvars` context for each request."""
         if self.relay is not None:
             return self.response_options.apply_to_response(self.relay(body))
-        self.endpoint.record_requester(self.authorization, self.user, self.address)
+        refused = self.endpoint.record_requester(self.authorization, self.user, self.address)
+        if refused is not None:
+            return self.response_options.apply_to_response(refused)
         CLIENT_ADDRESS.set(self.address)
         return self.response_options.apply_to_response(
             self.endpoint.handle(body, self.parameters, self.query)
@@ -207,15 +209,9 @@ class Router:
         route = endpoint.route
         headers = request.headers
         authorization = headers.get(b"authorization")
-        refused = endpoint.check_authorization(authorization)
-        if refused is not None:
-            forms = endpoint.guest_endpoints if authorization is None else ()
-            for_guest = next(
-                (form for form in forms if form.check_authorization(None) is None), None
-            )
-            if for_guest is None:
-                return refused
-            endpoint = for_guest
+        allowed = endpoint.authorize(authorization)
+        if isinstance(allowed, Problem):
+            return build_problem_response(allowed)
         is_anonymous_write = authorization is None and request.method not in _READ_METHODS
         if (route.access is AccessLevel.ADMIN or is_anonymous_write) and headers.get(
             b"sec-fetch-site"
@@ -236,14 +232,15 @@ class Router:
                 parameters[parameter.name] = headers[name].decode("latin-1")
         forwarded = bool(self._proxies) and FORWARDED_FOR in headers
         return RoutedRequest(
-            self._select_endpoint(endpoint, authorization),
+            self._select_endpoint(allowed, authorization),
             parameters,
             request.query,
             authorization,
             headers.get(_USER_HEADER, b""),
             client_address(peer, headers.items(), self._proxies),
             is_cacheable=route in CLIENT_ROUTES
-            and not (request.query or parameters or forwarded or options.origin),
+            and not (request.query or parameters or forwarded or options.origin)
+            and endpoint.is_authorization_lasting(authorization),
             response_options=ResponseOptions(origin=options.origin)
             if route in CLIENT_ROUTES
             else options,

@@ -6,6 +6,9 @@ from typing import Annotated
 
 from msgspec import Meta, Struct
 
+GUEST = "guest"
+CLIENT = "client"
+HELPDESK = "helpdesk"
 READS = "reads"
 ADMINISTERS = "administers"
 
@@ -58,7 +61,8 @@ class Me(Struct):
     """Response of `GET /v1/me`: the caller's role and name, and the caller's read permissions."""
 
     role: str
-    """One of guest (no token), client, reads or administers; administers if no tokens are set up.
+    """One of guest (no token), client, helpdesk, reads or administers. In a pool without tokens,
+    everyone administers.
     """
     name: str
     """The name of the token's owner; empty for the pool's shared tokens."""

@@ -5,15 +5,27 @@ from typing import Any
 from licraft.api.access import AccessLevel
 from licraft.api.roles import CURRENT_CALLER
 from licraft.api.route_declaration import IF_MATCH, Parameter, Route, RouteWithBody
-from licraft.api.routes.common import NOT_COMMITTED
+from licraft.api.routes.common import NOT_COMMITTED, get_caller
 from licraft.core.command_outcomes import DenialCode
 from licraft.schema.administrators import (
+    GUEST,
     AdministratorList,
     AdministratorName,
     AdministratorRequest,
     AdministratorToken,
     Me,
 )
+from licraft.schema.problems import Problem
+from licraft.server.license_server import LicenseServer
+
+
+def _describe_caller(server: LicenseServer) -> Me | Problem:
+    if isinstance(refused := CURRENT_CALLER.get(), Problem):
+        return refused
+    caller = get_caller()
+    sees = caller.role != GUEST or server.state.public
+    return Me(caller.role, caller.name, sees, caller.sees_names, server.state.contact_for(""))
+
 
 ROUTES: tuple[Route, ...] = (
     Route(
@@ -23,7 +35,7 @@ ROUTES: tuple[Route, ...] = (
         access=AccessLevel.OPEN,
         summary="Get the caller's role and name, or what a guest may see",
         details="Returns 401 for an invalid token.",
-        handler=lambda *_: CURRENT_CALLER.get(),
+        handler=lambda server, *_: _describe_caller(server),
         responses={200: Me},
         problems={401: (DenialCode.NOT_AUTHORIZED,)},
     ),

@@ -6,13 +6,14 @@ from typing import Annotated, Any
 from msgspec import Meta
 from msgspec.structs import replace
 
-from licraft.api.access import AccessLevel
+from licraft.api.access import AccessLevel, refuse_helpdesk
 from licraft.api.http.encoding import build_response
 from licraft.api.http.response import Response
 from licraft.api.route_declaration import IF_MATCH, Parameter, Route
-from licraft.api.routes.common import NOT_COMMITTED
+from licraft.api.routes.common import NOT_COMMITTED, get_caller
 from licraft.core.command_outcomes import DenialCode
 from licraft.core.rules.preconditions import digest_facts
+from licraft.schema.administrators import HELPDESK
 from licraft.schema.changes import ChangePreview, ChangeResult
 from licraft.schema.fields import Name
 from licraft.schema.problems import Problem
@@ -22,6 +23,8 @@ from licraft.server.license_server import LicenseServer
 
 # Not a Literal, for which openapi-generator emits C code that does not compile.
 _ACTIONS = "revoke|end-booking|write-off|move-to-front|remove-user|drain|undrain|restart|stop"
+_HELPDESK_ACTIONS = (None, "revoke", "move-to-front", "remove-user")
+"""None is the preview of a release, which has its own route."""
 _Action = Annotated[str, Meta(pattern=rf"^({_ACTIONS})$(?!\n)")]
 _Id = Annotated[str, Meta(min_length=1, max_length=256)]
 _ACTION = Parameter("action", "path", _Action, f"One of {_ACTIONS.replace('|', ', ')}", "revoke")
@@ -41,6 +44,8 @@ _REFUSALS = {
 async def _plan(server: LicenseServer, given: Mapping[str, str]) -> ChangePlan | Problem:
     seats = server.admin.seat_planner
     servers = server.admin.server_planner
+    if get_caller().role == HELPDESK and given.get("action") not in _HELPDESK_ACTIONS:
+        return refuse_helpdesk(get_caller())
     if (id := given.get("id")) is None:
         return Problem(400, DenialCode.INVALID_REQUEST, "an `id` is required", field="id")
     match action := given.get("action", "release"):

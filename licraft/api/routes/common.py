@@ -6,10 +6,10 @@ from typing import Annotated, Any, Protocol
 
 from msgspec import Meta
 
-from licraft.api.roles import CURRENT_CALLER
+from licraft.api.roles import CURRENT_CALLER, Caller
 from licraft.api.route_declaration import Parameter, RouteHandler
 from licraft.core.command_outcomes import DenialCode
-from licraft.schema.administrators import Me
+from licraft.schema.administrators import CLIENT, GUEST
 from licraft.schema.checkouts import ClientInfo
 from licraft.schema.fields import Name
 from licraft.server.license_server import LicenseServer
@@ -101,10 +101,15 @@ def filter_by_client[RowT: _HasClient](
     return (each for each in rows if matches_user_and_host(user, host, each.client or ClientInfo()))
 
 
-def is_guest() -> bool:
-    """Return whether the current GET request comes from a caller without a token."""
+def get_caller() -> Caller:
+    """Return the caller of the current request, whose route must not be an open or cached one."""
     caller = CURRENT_CALLER.get()
-    return isinstance(caller, Me) and caller.role == "guest"
+    return caller if isinstance(caller, Caller) else Caller(CLIENT)
+
+
+def is_guest() -> bool:
+    """Return whether the current request comes from a caller without a token."""
+    return get_caller().role == GUEST
 
 
 def wrap_with_site_refresh(view: RouteHandler) -> RouteHandler:

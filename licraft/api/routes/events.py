@@ -7,11 +7,9 @@ from msgspec import Meta
 from msgspec.structs import replace
 
 from licraft.api.access import AccessLevel
-from licraft.api.roles import CURRENT_CALLER
 from licraft.api.route_declaration import Parameter, Route
-from licraft.api.routes.common import HOST_FILTER, Number, SmallLimit, filter_by_client
+from licraft.api.routes.common import HOST_FILTER, Number, SmallLimit, filter_by_client, get_caller
 from licraft.core.command_outcomes import DenialCode
-from licraft.schema.administrators import ADMINISTERS, READS, Me
 from licraft.schema.audit import AuditView
 from licraft.schema.events import EventKind, EventList, PoolEvent
 from licraft.schema.failovers import FailoverList, TransferList
@@ -36,8 +34,7 @@ def _watch_events(
     server: LicenseServer, _: None, parameters: Mapping[str, str]
 ) -> AsyncIterator[bytes] | Problem:
     """Subscribe the caller to the event stream, without audit details for a client token."""
-    caller = CURRENT_CALLER.get()
-    if isinstance(caller, Me) and caller.role in (ADMINISTERS, READS):
+    if get_caller().sees_history:
         return server.admin.subscriptions.subscribe(parameters)
     return server.admin.subscriptions.subscribe(
         parameters, _redact_audit_details, SubscriberCategory.CLIENTS

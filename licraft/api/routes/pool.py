@@ -8,11 +8,9 @@ from msgspec.structs import replace
 from licraft.alerts.alerts import redact_admin_alerts
 from licraft.alerts.verdict import judge_pool
 from licraft.api.access import AccessLevel
-from licraft.api.roles import CURRENT_CALLER
 from licraft.api.route_declaration import IF_MATCH, Route, RouteWithBody
-from licraft.api.routes.common import INDEX, NOT_COMMITTED, wrap_with_log_index_wait
+from licraft.api.routes.common import INDEX, NOT_COMMITTED, get_caller, wrap_with_log_index_wait
 from licraft.core.command_outcomes import DenialCode
-from licraft.schema.administrators import ADMINISTERS, READS, Me
 from licraft.schema.pool import PoolSettings, PoolView
 from licraft.schema.servers import ClockAnswer, LeaderAnswer, LeaderRequest
 from licraft.server.license_server import LicenseServer
@@ -23,10 +21,8 @@ def get_pool_status(server: LicenseServer, _: Mapping[str, str]) -> PoolView:
 
     Alerts about weak secrets are shown only to administrators, including read-only ones.
     """
-    caller = CURRENT_CALLER.get()
     view = server.admin.views.pool_status()
-    is_trusted = isinstance(caller, Me) and caller.role in (ADMINISTERS, READS)
-    view = view if is_trusted else redact_admin_alerts(view)
+    view = view if get_caller().sees_history else redact_admin_alerts(view)
     return replace(view, health=judge_pool(view))
 
 

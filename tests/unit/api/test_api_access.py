@@ -2,8 +2,11 @@
 
 import pytest
 
-from licraft.api.access import AccessControl, AccessLevel, SharedTokens
+from licraft.api.access import AccessControl, SharedTokens
+from licraft.api.roles import Audience
 
+ANY = Audience(frozenset(["client", "administers"]))
+ADMIN = Audience(frozenset(["administers"]))
 CONTROL = AccessControl(
     SharedTokens(admin=frozenset(["adm", "adm-old"]), client=frozenset(["cli"]))
 )
@@ -30,26 +33,25 @@ CONTROL = AccessControl(
     ],
 )
 def test_authorization_header_decides_which_endpoints_are_allowed(header, status_any, status_admin):
-    for access, status in [(AccessLevel.ANY, status_any), (AccessLevel.ADMIN, status_admin)]:
-        refused = CONTROL.check_authorization(access, header)
+    for access, status in [(ANY, status_any), (ADMIN, status_admin)]:
+        refused = CONTROL.check_access(access, CONTROL.authenticate(header))
         assert (refused.status if refused else None) == status
         if refused:
             assert refused.code == "not_authorized"
             assert "cli" not in refused.detail.split()
-    assert CONTROL.check_authorization(AccessLevel.OPEN, header) is None
 
 
 @pytest.mark.parametrize("header", [b'Bearer "cli"', b"Bearer 'adm'", b'Bearer "adm'])
 def test_quotes_around_a_token_are_reported(header):
     """Environment files for services and containers do not strip quotes."""
-    refused = CONTROL.check_authorization(AccessLevel.ANY, header)
+    refused = CONTROL.check_access(ANY, CONTROL.authenticate(header))
     assert refused is not None
     assert (refused.status, "in quotes" in refused.detail) == (401, True)
 
 
 def test_without_tokens_every_endpoint_is_allowed():
-    for access in AccessLevel:
-        assert AccessControl(None).check_authorization(access, None) is None
+    control = AccessControl(None)
+    assert control.check_access(ADMIN, control.authenticate(None)) is None
 
 
 @pytest.mark.parametrize("token", ["", " x", "x\n", "töken"])
