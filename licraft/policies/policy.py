@@ -55,6 +55,7 @@ from licraft.policies.rule_index import RuleGroup, RulesByFeature
 from licraft.policies.schedule import ALWAYS, parse_time_zone
 from licraft.policies.subjects import (
     MAX_SPELLING_HINTS,
+    GroupIndex,
     PolicyClient,
     SubjectSet,
     UnknownGroupError,
@@ -217,6 +218,7 @@ class Policy:
     zone: tzinfo = UTC
     ldap_groups: dict[str, int] = field(default_factory=dict)
     """The lowercase name of each LDAP group, with the first line that names it."""
+    groups: GroupIndex = field(default=GroupIndex({}), compare=False)
     _indices: dict[tuple[str, ...], RulesByFeature] = field(default_factory=dict)
     _matchers: dict[RuleGroup, _RuleMatcher] = field(default_factory=dict)
     _reserved: dict[str, tuple[tuple[str, int], ...]] = field(default_factory=dict, init=False)
@@ -575,7 +577,7 @@ def read_policy(
     rules = dict(_parse_rules(document, value.get("rules") or [], groups, zone, issues))
     issues.sort(key=lambda error: error.line)
     unclear = list(_find_ambiguities(document, groups, rules))
-    return Policy(number, [*rules.values()], issues, unclear, zone, ldap)
+    return Policy(number, [*rules.values()], issues, unclear, zone, ldap, GroupIndex(groups))
 
 
 def _parse_groups(

@@ -159,6 +159,27 @@ class SubjectSet:
         return any(address in network for network in self.networks)
 
 
+class GroupIndex:
+    """Finds the groups of a client, without testing those that only list names."""
+
+    def __init__(self, groups: Mapping[str, SubjectSet]) -> None:
+        self.names = list(groups)
+        self._by_key: dict[str, list[int]] = {}
+        self._unindexed: dict[int, SubjectSet] = {}
+        for position, group in enumerate(groups.values()):
+            if group.everyone or group.patterns or group.networks or group.groups:
+                self._unindexed[position] = group
+                continue
+            for key in group.keys:
+                self._by_key.setdefault(key, []).append(position)
+
+    def find_groups(self, client: PolicyClient) -> list[str]:
+        """Return the names of the groups that a client is in, in the order of their definitions."""
+        found = {position for key in client.keys for position in self._by_key.get(key, ())}
+        found.update(n for n, group in self._unindexed.items() if group.matches(client))
+        return [self.names[position] for position in sorted(found)]
+
+
 def is_address(name: str) -> bool:
     """Return whether a name is an IP address, a network, or a wildcard address such as 10.1.2.*."""
     if "*" in name:

@@ -6,7 +6,7 @@ read them with it. `NON_COMPETING_REASONS` lists the waits that more seats would
 
 from __future__ import annotations
 
-from typing import Annotated, Protocol
+from typing import Annotated, Protocol, TypedDict
 
 from msgspec import Meta, Struct
 
@@ -17,7 +17,7 @@ _Count = Annotated[int, Meta(ge=0, le=2**31)]
 
 
 class SharedLimit(Struct, frozen=True, gc=False):
-    """The smallest policy limit that a request counts against.
+    """A policy limit that a request counts against.
 
     All requests with the same `key` together are demand for at most `seats` seats.
     """
@@ -45,6 +45,24 @@ class DeniedRequester(Struct, frozen=True, omit_defaults=True, gc=False):
     """The smallest policy limit that the first request counted against."""
     asker: str = ""
     """In an anonymized usage log, a pseudonym for the user and host."""
+    other_limits: tuple[SharedLimit, ...] = ()
+    """The other policy limits that the first request counted against."""
+    groups: tuple[str, ...] = ()
+    """The policy's groups that the client was in, in the policy's order."""
+    project: str = ""
+    """The project of the first request."""
+    version: str = ""
+    """The application version of the first request."""
+
+
+class Attribution(TypedDict, total=False):
+    """The fields of an event or a requester that say what its seats count against."""
+
+    limit: SharedLimit | None
+    other_limits: tuple[SharedLimit, ...]
+    groups: tuple[str, ...]
+    project: str
+    version: str
 
 
 class _Denial(Protocol):

@@ -174,9 +174,15 @@ class PoolEvent(Struct, omit_defaults=True, frozen=True, gc=False):
     requesters: list[DeniedRequester] | None = None
     """Who was denied, if the event sums up several denials for lack of seats or places."""
     version: str = ""
-    """The version that a denied request needed."""
+    """The application version of a granted or denied request."""
     options: list[str] | None = None
     """The license options that a denied request needed, each as NAME=VALUE."""
+    other_limits: tuple[SharedLimit, ...] = ()
+    """The request's policy limits other than `limit`."""
+    groups: tuple[str, ...] = ()
+    """The policy's groups that the client of a granted or denied request was in, in their order."""
+    project: str = ""
+    """The project of a granted or denied request."""
 
     def is_about(self, feature: str) -> bool:
         """Return whether `feature` is the event's feature or its product. "" matches any event."""

@@ -212,8 +212,9 @@ class ClientComponents:
         self.policy_evaluator = policy_evaluator = PolicyEvaluator(
             replicated, lambda: license_manager.terms
         )
-        activity.events.find_limit = policy_evaluator.find_holder_limit
-        activity.denials.find_limit = policy_evaluator.find_smallest_limit
+        activity.events.attribute_checkout = policy_evaluator.attribute_checkout
+        activity.denials.attribute_request = policy_evaluator.attribute_request
+        activity.denials.find_limits = policy_evaluator.find_limits
         self.pricing = pricing = Pricing(replicated, license_manager, proof_signer, code_selector)
         context.peers.register(POLICY_RPC, lambda _, text: policy_evaluator.preload_from_peer(text))
         self.quota_claimer = quota_claimer = QuotaClaimer(

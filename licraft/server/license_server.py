@@ -139,7 +139,9 @@ class LicenseServer:
         self.clients = clients = ClientComponents(
             context, lease, activity, seats, license_manager, leased_seats, self._emit_waiting_event
         )
-        self._change_events = ChangeEventEmitter(context, lease, events, clients.responses.unit_of)
+        self._change_events = ChangeEventEmitter(
+            context, lease, events, clients.responses.unit_of, grants.ledger.get
+        )
         self.sites = SiteComponents(
             context, lease, grants, license_manager, leased_seats, clients, activity
         )

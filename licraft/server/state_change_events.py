@@ -27,6 +27,7 @@ from licraft.core.log.events import (
 )
 from licraft.core.prices import requested_feature
 from licraft.core.seats.borrow_types import BorrowReason
+from licraft.core.seats.ledger import LedgerCheckout
 from licraft.core.seats.pool_held_seats import HoldPurpose
 from licraft.licensing.prices import format_prices
 from licraft.replication.engine import EngineStatus
@@ -38,6 +39,7 @@ from licraft.server.consensus.server_lease import ServerLease
 from licraft.server.context import ServerContext
 from licraft.server.events.stream import EventStream, product_view
 from licraft.server.events.transfers import describe_transfer
+from licraft.server.seats.tokens import decode_trusted_token
 from licraft.server.usage.write_off_events import WriteOffRecovery
 from licraft.util.plurals import format_count
 
@@ -57,7 +59,9 @@ class ChangeEventEmitter:
         lease: ServerLease,
         events: EventStream,
         unit_of: Callable[[str], str],
+        find_checkout: Callable[[str], LedgerCheckout | None],
     ) -> None:
+        self._find_checkout = find_checkout
         self._unit_of = unit_of
         self._context = context
         self._lease = lease
@@ -156,13 +160,17 @@ class ChangeEventEmitter:
                     transfer=transfer,
                 )
             case CheckoutMoved(server=server, issuer="") if server == self._context.name:
-                self._events.emit(  # A job step received seats from its job's booking.
+                # A job step received seats from its job's booking.
+                step = self._find_checkout(event.id)
+                fields = step and decode_trusted_token(step.token)
+                self._events.emit(
                     EventKind.GRANTED,
                     feature=event.feature,
                     count=event.count,
                     checkout=event.id,
                     client=public_client_info(event.client),
                     product=product_view(event.product),
+                    **(self._events.attribute_checkout(fields) if fields else {}),
                 )
             case CheckoutMoved(server=server, has_moved=True) if server == self._context.name:
                 claim = self._context.state.quotas.claims.get(event.id)

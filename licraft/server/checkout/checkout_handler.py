@@ -197,7 +197,7 @@ class CheckoutHandler:
         if request.feature in self._license_manager.terms.modes:
             return None  # The token must record the options of its seats.
         queue = self._grants.queue(request.feature)
-        details = origin_details(request.client, CLIENT_ADDRESS.get())
+        details = origin_details(request.client, CLIENT_ADDRESS.get(), request.version)
         granted = self._grants.try_grant(queue, id, request.count, client, details)
         if granted is None:
             return None

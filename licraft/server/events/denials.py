@@ -19,8 +19,9 @@ from typing import Any
 from msgspec import json, structs
 
 from licraft.core.command_outcomes import DenialCode
+from licraft.core.prices import Product
 from licraft.schema.checkouts import CheckoutRequest, ClientInfo, FeatureCount
-from licraft.schema.demand import DeniedRequester, SharedLimit, is_seat_shortage
+from licraft.schema.demand import Attribution, DeniedRequester, is_seat_shortage
 from licraft.schema.events import EventKind, EventList, PoolEvent
 from licraft.schema.problems import NAMED_USERS, PRODUCT_CAP, Problem
 from licraft.schema.public_client_ids import with_public_id
@@ -67,7 +68,7 @@ class _PendingRefusal:
     paid: FeatureCount | None
     """The units that a request for a product needed."""
     no_demand: bool
-    limit: SharedLimit | None
+    attribution: Attribution
 
     @property
     def reason(self) -> str:
@@ -98,7 +99,7 @@ class _DenialTotal:
             known = structs.replace(known, count=max(known.count, seats), times=known.times + 1)
             self.requesters[key] = known, since_s
             return 0
-        new = DeniedRequester(who.user, who.host, seats, limit=refusal.limit)
+        new = DeniedRequester(who.user, who.host, seats, **refusal.attribution)
         self.requesters[key] = new, refusal.demand_since_s
         return _measure_size(new)
 
@@ -150,10 +151,9 @@ class DenialTracker:
         self._aggregated: dict[tuple[object, ...], _DenialTotal] = {}
         """The aggregated denials in this window, by feature, reason and cause."""
         self._listed_bytes = 0
-        self.find_limit: Callable[[str, ClientInfo | None, str], SharedLimit | None] = lambda *_: (
-            None
-        )
-        """A hook that returns the smallest limit for a feature, a client and a product."""
+        self.attribute_request: Callable[..., Attribution] = lambda *_: Attribution()
+        self.find_limits: Callable[..., Attribution] = lambda *_: Attribution()
+        """Hooks for the methods of `PolicyEvaluator` with these names."""
         self.recent: deque[PoolEvent] = deque(maxlen=MAX_RECENT)
         """The pool's recent denials, oldest first."""
         self.counts: Counter[tuple[str, str]] = Counter()
@@ -188,11 +188,15 @@ class DenialTracker:
         now = self._clock.now()
         waited_s = self.wait_times.record_refused_request(request)
         blocked_s = 0.0 if demand_s is None else max(0.0, waited_s - demand_s)
-        limit = None
+        attribution = self.attribute_request(request.client, request.version)
         no_demand = False
         if problem.code == DenialCode.NO_SEATS:
             seats = paid or request
-            limit = self.find_limit(seats.feature, request.client, request.feature if paid else "")
+            product = Product(request.feature, request.count) if paid else None
+            attribution.update(
+                self.find_limits(seats.feature, seats.count, request.client, product)
+            )
+            limit = attribution.get("limit")
             no_demand = demand_s is None or (limit is not None and seats.count > limit.seats)
         before = self._pending.get(asker)
         if before is not None:
@@ -205,7 +209,7 @@ class DenialTracker:
             before.last_s = now
             before.paid = paid
             before.no_demand = no_demand
-            before.limit = limit
+            before.attribution = attribution
         elif len(self._pending) < _MAX_OPEN:
             told = self._events.emit(
                 EventKind.REFUSED,
@@ -228,7 +232,7 @@ class DenialTracker:
                 began_s + blocked_s,
                 paid,
                 no_demand,
-                limit,
+                attribution,
             )
 
     def record_wait(self, request: CheckoutRequest) -> float:
@@ -336,6 +340,7 @@ class DenialTracker:
         request = refusal.request
         problem = refusal.problem
         is_single = times == 1 and requesters is None
+        attribution: Attribution = refusal.attribution if is_single else {}
         self._events.emit(
             EventKind.DENIED,
             problem.detail if times == 1 else f"{times} requests, such as: {problem.detail}",
@@ -348,12 +353,11 @@ class DenialTracker:
             at_cap=refusal.at_cap,
             no_place=problem.cause == NAMED_USERS,
             no_demand=refusal.no_demand,
-            limit=refusal.limit if is_single else None,
             requesters=requesters,
             summary=(problem.summary or "") if is_single else "",
-            version=(request.version or "") if is_single else "",
             options=(request.options or None) if is_single else None,
             **_describe_seats(request, refusal.paid),
+            **attribution,
         )
 
     def _update_denials_from_event(self, stored_event: StoredEvent) -> None:

@@ -23,10 +23,12 @@ from licraft.core.seats.ledger import LedgerCheckout
 from licraft.core.site_records.sites import SITE_ID_PREFIX
 from licraft.schema.audit import AuditChange
 from licraft.schema.checkouts import ClientInfo, FeatureCount
-from licraft.schema.demand import SharedLimit
+from licraft.schema.demand import Attribution
 from licraft.schema.events import EventKind, PoolEvent, SeatChange
 from licraft.schema.public_client_ids import public_client_info
 from licraft.server.consensus.background_tasks import IntervalTimer
+from licraft.server.seats.token_fields import TokenFields
+from licraft.server.seats.tokens import decode_trusted_token
 from licraft.util.clock import Clock
 
 MAX_RETAINED = 20_000
@@ -113,8 +115,8 @@ class EventStream:
         """The ID of the latest event from each server."""
         self.listeners: list[Callable[[StoredEvent], None]] = []
         """Callbacks that are invoked with each event as it is added to the stream."""
-        self.find_limit: Callable[[LedgerCheckout], SharedLimit | None] = lambda _: None
-        """A hook that returns the smallest policy limit that a checkout counts against."""
+        self.attribute_checkout: Callable[[TokenFields], Attribution] = lambda _: {}
+        """A hook that returns the limits, groups, project and version of a checkout."""
 
     @property
     def has_backlog(self) -> bool:
@@ -250,12 +252,8 @@ class EventStream:
             checkout = noted.checkout
             if checkout.id.startswith(SITE_ID_PREFIX):
                 continue  # It gathers seats for a site, which reports their use itself.
-            about = (
-                checkout.feature,
-                checkout.units,
-                checkout.id,
-                public_client_info(checkout.client),
-            )
+            fields = decode_trusted_token(checkout.token)
+            about = checkout.feature, checkout.units, checkout.id, public_client_info(fields.client)
             more = noted.reason, "", "", _round_duration(noted.seconds)
             self._create_event(
                 noted.kind,
@@ -267,8 +265,8 @@ class EventStream:
                 previous=noted.previous,
                 at_cap=noted.at_cap,
                 blocked=noted.blocked_s and _round_duration(noted.blocked_s),
-                limit=self.find_limit(checkout) if noted.kind is EventKind.GRANTED else None,
                 silent=self._measure_silence(noted) if noted.kind is EventKind.EXPIRED else 0.0,
+                **(self.attribute_checkout(fields) if noted.kind is EventKind.GRANTED else {}),
             )
         if not oldest:
             oldest.clear()  # Shrink the table, or Python would keep scanning its deleted slots.

@@ -682,7 +682,7 @@ class GrantManager:
         if known is not None and is_same_request(known, *asked, client):
             self.renew(known)
             return
-        details = details or self.step_origins.get(id) or origin_details(None, "")
+        details = details or self.step_origins.get(id) or origin_details(None, "", None)
         is_plain_step = details.needs == "" and is_step_checkout(id)
         claim = self.state.quotas.claims.get(id) if is_plain_step else None
         if claim is not None:  # A job step that loses its seats must get the same kind again.

@@ -11,7 +11,7 @@ import os
 from msgspec.structs import replace
 
 from licraft.schema.checkouts import ClientInfo
-from licraft.schema.demand import MIN_WAIT_S, DeniedRequester, SharedLimit
+from licraft.schema.demand import MIN_WAIT_S, Attribution, DeniedRequester, SharedLimit
 from licraft.schema.events import EventKind, PoolEvent
 from licraft.util.blake2 import blake2b
 from licraft.util.user_host_matching import user_host_key
@@ -56,23 +56,25 @@ class EventAnonymizer:
             change=None,
             client=ClientInfo(id=client.id) if client is not None and client.id else None,
             asker=asker if asker in self._denied else "",
-            limit=self._anonymize_limit(event.limit, was_short=was_short),
             requesters=event.requesters and list(map(self._anonymize_requester, event.requesters)),
+            **self._anonymize_limits(event, was_short=was_short),
         )
 
     def _anonymize_requester(self, requester: DeniedRequester) -> DeniedRequester:
         asker = self._name_requester(requester)
         self._denied.add(asker)
-        limit = self._anonymize_limit(requester.limit, was_short=True)
-        return replace(requester, user="", host="", asker=asker, limit=limit)
+        limits = self._anonymize_limits(requester, was_short=True)
+        return replace(requester, user="", host="", asker=asker, **limits)
 
-    def _anonymize_limit(self, limit: SharedLimit | None, *, was_short: bool) -> SharedLimit | None:
-        if limit is None:
-            return None
-        key = self._pseudonym(limit.key)
+    def _anonymize_limits(
+        self, request: PoolEvent | DeniedRequester, *, was_short: bool
+    ) -> Attribution:
+        named = filter(None, (request.limit, *request.other_limits))
+        limits = [SharedLimit(self._pseudonym(each.key), each.seats) for each in named]
         if was_short:
-            self._awaited_limits.add(key)
-        return SharedLimit(key, limit.seats) if key in self._awaited_limits else None
+            self._awaited_limits.update(each.key for each in limits)
+        kept = tuple(each for each in limits if each.key in self._awaited_limits)
+        return {"limit": kept[0] if kept else None, "other_limits": kept[1:]}
 
     def _name_requester(self, client: ClientInfo | DeniedRequester) -> str:
         """Return a pseudonym for a user and host, which stays the same for one day.

@@ -40,6 +40,9 @@ class _ApplicationKey(NamedTuple):
     host: str
     app: str
     product: FeatureCount | None
+    groups: tuple[str, ...] = ()
+    project: str = ""
+    version: str = ""
 
 
 @dataclass(eq=False, slots=True)
@@ -159,7 +162,7 @@ def _summarize_window(window: _FeatureWindow) -> Iterator[PoolEvent]:
     cuts = sorted(window.other_event_times)
     by_program = defaultdict[_ApplicationKey, list[_BriefCheckout]](list)
     for checkout in holds:
-        by_program[_application_key(checkout.grant)].append(checkout)
+        by_program[_attributed_key(checkout.grant)].append(checkout)
     # Checkouts that are held at these instants are logged unchanged.
     moments = [
         *cuts,
@@ -183,7 +186,7 @@ def _summarize_window(window: _FeatureWindow) -> Iterator[PoolEvent]:
             if bisect_left(moments, checkout.start) < bisect_left(moments, checkout.end):
                 yield from (grant, checkout.checkin)
             else:
-                alike[_application_key(grant), grant.server, grant.count, checkout.level].append(
+                alike[_attributed_key(grant), grant.server, grant.count, checkout.level].append(
                     checkout
                 )
         yield from (_make_summed_event(group, peak) for group in alike.values())
@@ -203,7 +206,7 @@ def _make_summed_event(checkouts: list[_BriefCheckout], peak: _BriefCheckout) ->
     The event gets the grant time of `peak`, a nearby checkout at which usage peaked.
     """
     last = checkouts[-1]
-    program = _application_key(last.grant)
+    program = _attributed_key(last.grant)
     return PoolEvent(
         last.checkin.id,
         peak.grant.time,
@@ -216,6 +219,9 @@ def _make_summed_event(checkouts: list[_BriefCheckout], peak: _BriefCheckout) ->
         place=peak.level - last.level,
         times=len(checkouts),
         product=program.product,
+        groups=program.groups,
+        project=program.project,
+        version=program.version,
     )
 
 
@@ -256,6 +262,12 @@ def _checkout_sort_key(checkout: _BriefCheckout) -> tuple[int, int, str]:
 def _application_key(event: PoolEvent) -> _ApplicationKey:
     client = event.client or ClientInfo()
     return _ApplicationKey(event.feature, client.user, client.host, client.app, event.product)
+
+
+def _attributed_key(grant: PoolEvent) -> _ApplicationKey:
+    """Return the key with the fields that reports total by, which a checkin does not have."""
+    key = _application_key(grant)
+    return key._replace(groups=grant.groups, project=grant.project, version=grant.version)
 
 
 def _timestamp_ms(event: PoolEvent) -> int:

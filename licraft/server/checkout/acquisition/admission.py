@@ -491,6 +491,7 @@ class AdmissionController:
         seats = self._replicated.state.table.features[feature]
         mark = None
         address = CLIENT_ADDRESS.get()
+        version = request.version or "" if lost is None else lost.app_version
         if self._seat_modes.find_profile(feature).has_modes or (lost is not None and lost.sharer):
             checkout_term = self._seat_modes.time_limits.term_for_request(
                 request, checkout_term, options.instead_of
@@ -501,16 +502,19 @@ class AdmissionController:
                 else None
             )
         elif not key and len(seats.versions) < 2 and product is None:
-            return origin_details(request.client, address)
+            return origin_details(request.client, address, version or None)
         who = request.client or ANONYMOUS_CLIENT
         project = who.project or ""
         display = who.display or ""
         needs = request.version or None
         if seats.recount_version is not None and not (needs or product or lost):
             needs = seats.versions[0][0]  # The recount must not take it for an earlier checkout.
-        return TokenDetails(
+        details = TokenDetails(
             project, display, needs, checkout_term, key, is_proved, product, mark, address, signer
         )
+        if product is None and version != (needs or ""):
+            return structs.replace(details, sent_version=version)
+        return details
 
     def build_denial(self, code: DenialCode, request: SeatRequest) -> Problem:
         """Build the denial for a request that was admitted but could not be given seats."""

@@ -12,8 +12,8 @@ from msgspec import UnsetType
 from licraft.core.command_outcomes import DenialCode
 from licraft.core.licenses.license import NO_LICENSE
 from licraft.core.pool.policy import NO_POLICY
+from licraft.core.prices import Product
 from licraft.core.product_version import count_too_old_versions
-from licraft.core.seats.ledger import LedgerCheckout
 from licraft.core.seats.pool_held_seats import is_step_checkout
 from licraft.errors import TextError
 from licraft.policies.ldap_membership import LdapMembership
@@ -26,16 +26,15 @@ from licraft.policies.policy import (
 from licraft.policies.rule import DEFAULT_PRIORITY, PolicyRule
 from licraft.policies.schedule import to_utc_datetime
 from licraft.policies.site_rules import adapt_for_site
-from licraft.policies.subjects import PolicyClient
+from licraft.policies.subjects import MAX_NAME, PolicyClient
 from licraft.schema.checkouts import ClientInfo
-from licraft.schema.demand import SharedLimit
+from licraft.schema.demand import Attribution, SharedLimit
 from licraft.schema.problems import Problem
 from licraft.server.checkout.model.denial_helpers import build_feature_denial
 from licraft.server.consensus.replicated_state import ReplicatedState
 from licraft.server.consensus.rpc import EMPTY, RAW, Rpc
 from licraft.server.license.terms import LicensedTerms
 from licraft.server.seats.token_fields import TokenFields
-from licraft.server.seats.tokens import decode_trusted_token
 from licraft.util.clock import format_timestamp
 from licraft.util.user_host_matching import fold_name
 
@@ -53,6 +52,9 @@ EMPTY_POLICY = Policy(0, [], [])
 TIMER_VERBS = frozenset(("idle", "linger", "max_time"))
 """The kinds of rules that apply to a checkout after its request has ended."""
 _DAY_S = 86_400
+_MAX_LOGGED = 8
+"""How many of a request's groups and limits are logged, because a site copies only short lines."""
+_MAX_LIMIT = 2**31
 
 type _Name = str | UnsetType
 type _CacheKey = tuple[str, str, str, str, _Name, str, _Name]
@@ -79,6 +81,7 @@ class PolicyEvaluator:
         self._period = 0
         self._denial_cache: dict[_CacheKey, Problem | None] = {}
         self._demand_cache: dict[_CacheKey, QuotaDemand | None] = {}
+        self._groups_cache: dict[_CacheKey, tuple[str, ...]] = {}
         self._reserved_cache: dict[str, int] | None = None
         self._keys_cache: dict[tuple[_CacheKey, tuple[str, ...]], tuple[str, ...]] = {}
         self._recountable_cache: dict[str, bool] = {}
@@ -118,6 +121,7 @@ class PolicyEvaluator:
     def _invalidate_caches(self) -> None:
         self._denial_cache = {}
         self._demand_cache = {}
+        self._groups_cache = {}
         self._reserved_cache = None
         self._keys_cache = {}
         self._recountable_cache = {}
@@ -319,21 +323,48 @@ class PolicyEvaluator:
         rule = self.find_rule("overtake", feature, client)
         return rule is not None and count <= rule.seats
 
-    def find_smallest_limit(
-        self, feature: str, client: ClientInfo | None, product: str = ""
-    ) -> SharedLimit | None:
-        """Return the smallest limit on a client's seats of a feature, if there is any."""
-        demand = self.quota_demand(feature, client, product)
-        if demand is None or not demand.limits:
-            return None
-        return SharedLimit(*min(demand.limits, key=lambda limit: limit[1]))
+    def attribute_request(self, client: ClientInfo | None, version: str | None) -> Attribution:
+        """Return the groups, the project and the version under which a request is logged."""
+        groups: tuple[str, ...] | None = ()
+        if self.current.groups.names:
+            key = _make_cache_key("", client)
+            groups = self._groups_cache.get(key)
+            if groups is None:
+                if len(self._groups_cache) >= MAX_CACHED_DECISIONS:
+                    self._groups_cache.clear()
+                found = self.current.groups.find_groups(self._make_policy_client(key))
+                groups = tuple(name[:MAX_NAME] for name in found[:_MAX_LOGGED])
+                self._groups_cache[key] = groups
+        project = (client or ANONYMOUS_CLIENT).project
+        return {"groups": groups or (), "project": project or "", "version": version or ""}
 
-    def find_holder_limit(self, checkout: LedgerCheckout) -> SharedLimit | None:
-        """Like `find_smallest_limit`, for a checkout whose client's address may be unknown."""
-        if "limit" not in self.current.rule_types or self._has_limits_by_address:
-            return None
-        fields = decode_trusted_token(checkout.token)
-        return self.find_smallest_limit(fields.feature, fields.client_info, fields.product_name)
+    def find_limits(
+        self, feature: str, count: int, client: ClientInfo | None, product: Product | None
+    ) -> Attribution:
+        """Return the policy's limits on a request for `count` seats or units of a feature."""
+        demand = self.quota_demand(feature, client, product.feature if product else "")
+        limits = list(demand.limits) if demand else []
+        if product and not product.is_leveled:
+            own = self.quota_demand(product.feature, client)
+            for key, seats in own.limits if own else ():  # In units, at the price of this request.
+                limits.append((key, seats * count // product.seats))
+        found = sorted((min(seats, _MAX_LIMIT), key) for key, seats in limits)
+        logged = tuple(SharedLimit(key, seats) for seats, key in found[:_MAX_LOGGED])
+        return {"limit": logged[0], "other_limits": logged[1:]} if logged else {}
+
+    def attribute_checkout(self, fields: TokenFields) -> Attribution:
+        """Return what a checkout counts against. Its client's address may be unknown."""
+        if not self.current.groups.names and "limit" not in self.current.rule_types:
+            return {"project": fields.project, "version": fields.app_version}
+        token = CLIENT_ADDRESS.set(fields.address)
+        try:
+            client = fields.client_info
+            found = self.attribute_request(client, fields.app_version)
+            if fields.address or not self._has_limits_by_address:
+                found.update(self.find_limits(fields.feature, fields.count, client, fields.product))
+            return found
+        finally:
+            CLIENT_ADDRESS.reset(token)
 
     def quota_demand(
         self, feature: str, client: ClientInfo | None, product: str = ""

@@ -184,7 +184,8 @@ class JobStepManager:
         command = LendBooked(
             claim.server, claim.id, claim.feature, claim.count, client, request.product, claim
         )
-        self._grants.step_origins[claim.id] = origin_details(request.client, CLIENT_ADDRESS.get())
+        origin = origin_details(request.client, CLIENT_ADDRESS.get(), request.version)
+        self._grants.step_origins[claim.id] = origin
         try:
             return await self._quota_claimer.await_effect(self._context.proposer.submit(command))
         finally:
