@@ -42,20 +42,25 @@ def show(pool_options: PoolOptions, after: int) -> None:
     """Show the most recent changes (administrator).
 
     This shows the last 256 changes. Older ones are in audit.log in each server's data directory.
+    With --json, the records also appear as they are stored.
 
     \b
     licraft audit show --token-file admin.token
     """
+    from licraft.server.events.audit_text import describe_record
+
     with pool_options.create_client() as client:
         seen = client.audit(after)
     if pool_options.as_json:
         print_json(seen)
         return
     for r in seen.records:
+        words = r.text or describe_record(r, lambda _: "seat")
         click.echo(
-            sanitize_for_terminal(f"{r.number}  {r.time}  {r.who} from {r.where}: {r.outcome}")
+            sanitize_for_terminal(f"{r.number}  {r.time}  {r.who} from {r.where}: {words.outcome}")
         )
-        for name, text in (("", r.what), ("before: ", r.before), ("after: ", r.after)):
+        parts = {"": words.action, "before: ": words.before, "after: ": words.after}
+        for name, text in parts.items():
             if text:
                 click.echo(sanitize_for_terminal(f"    {name}{text}"))
     if seen.records and seen.records[0].number > after + 1:
@@ -203,7 +208,7 @@ def _verify_audit_response(lines: Iterable[AuditLine], errors: list[str]) -> lis
     for line in lines:
         fields = msgspec.structs.asdict(line)
         sha256 = fields.pop("sha256")
-        del fields["change"]  # It is derived from the record.
+        del fields["change"], fields["text"]  # They are derived from the record.
         record = AuditRecord(**fields)
         if record.sha256 != sha256:
             errors.append(f"the pool: record {record.number} does not match its hash")

@@ -43,6 +43,21 @@ class AuditChange(Struct, frozen=True, omit_defaults=True):
     """The state after the change."""
 
 
+class AuditText(Struct, frozen=True):
+    """An audit record in words, which may be reworded. It is not covered by the record's hash."""
+
+    actor: str
+    """Who made the change, without the token's fingerprint."""
+    action: str
+    """What was done, such as: drained beta."""
+    before: str
+    """The values that changed, as they were before."""
+    after: str
+    """The values that changed, as they are afterward."""
+    outcome: str
+    """The outcome, such as: done."""
+
+
 class AuditLine(Struct, frozen=True):
     """One record of the audit log, describing a change made by an administrator."""
 
@@ -72,6 +87,8 @@ class AuditLine(Struct, frozen=True):
     """The SHA-256 of this record, in hexadecimal."""
     change: AuditChange | None = None
     """The structured form of an audit record."""
+    text: AuditText | None = None
+    """The record in words."""
 
 
 class AuditView(Struct):

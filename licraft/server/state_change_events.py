@@ -37,6 +37,7 @@ from licraft.schema.public_client_ids import public_client_info
 from licraft.server.checkout.model.responses import explain_license_status
 from licraft.server.consensus.server_lease import ServerLease
 from licraft.server.context import ServerContext
+from licraft.server.events.audit_text import describe_record
 from licraft.server.events.stream import EventStream, product_view
 from licraft.server.events.transfers import describe_transfer
 from licraft.server.seats.tokens import decode_trusted_token
@@ -138,7 +139,8 @@ class ChangeEventEmitter:
                 change = parse_audit_change(record.who, record.what, record.outcome)
                 shares = change.action in _DISTRIBUTION_ACTIONS
                 kind = EventKind.DISTRIBUTION if shares else EventKind.ADMINISTRATION
-                text = f"{record.who}: {record.what} ({record.outcome})"
+                words = describe_record(record, self._unit_of)
+                text = f"{words.actor} {words.action} ({words.outcome})".removesuffix(" (done)")
                 self._events.emit(kind, text, change=change)
             self._audited = self._context.state.audit.count
 

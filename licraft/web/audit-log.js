@@ -1,13 +1,17 @@
 // The Audit log view: recent changes by administrators, newest first.
 
 import { canChange } from "./api.js";
-import { actionText, actorText, outcomeText, stateText } from "./audit-text.js";
-import { formatCount, formatNumber, formatTime } from "./format.js";
+import { capitalize, formatCount, formatNumber, formatTime } from "./format.js";
 import { html, useMemo } from "./library.js";
 import { LoadStatus, useResource } from "./polling.js";
 import { updateView, view, viewUrl } from "./router.js";
 import { pool } from "./state.js";
 import { Table } from "./table.js";
+
+/** A record in the server's words, or as it is stored if the server is older. */
+const wordsOf = (record) => record.text ?? { ...record, actor: record.who, action: record.what };
+export const actionText = (record) => capitalize(wordsOf(record).action);
+export const actorText = (record) => wordsOf(record).actor;
 
 const textColumn = (title, sortKey, kind, words) => ({
   title,
@@ -21,7 +25,7 @@ const ACTION_COLUMN = textColumn("Action", "what", "wraps what", actionText);
 
 /** The state that a change affected, after and before the change. */
 function StateChange({ record }) {
-  const parts = [["After", stateText(record, "after")], ["Before", stateText(record, "before")]].filter(([, message]) => message);
+  const parts = [["After", wordsOf(record).after], ["Before", wordsOf(record).before]].filter(([, message]) => message);
   return parts.map(([when, message]) => html` <small class="soft">${when}: <bdi>${message}</bdi>.</small>`);
 }
 
@@ -36,7 +40,7 @@ const COLUMNS = [
   textColumn("User", "who", "wraps", actorText),
   textColumn("Address", "from", "wide", (record) => record.where),
   { ...ACTION_COLUMN, cell: (record) => html`${ACTION_COLUMN.cell(record)}<${StateChange} record=${record} />` },
-  textColumn("Result", "outcome", "wraps", outcomeText),
+  textColumn("Result", "outcome", "wraps", (record) => wordsOf(record).outcome),
 ];
 
 export function AuditLogView() {

@@ -1,7 +1,7 @@
 // The License view: what the pool is licensed for, the next renewal, updates and earlier installations.
 
 import { canAudit, canChange } from "./api.js";
-import { actionText, actorText } from "./audit-text.js";
+import { actionText, actorText } from "./audit-log.js";
 import { now } from "./clock.js";
 import { formatCount, formatDate, formatExpiry, formatList, formatTime } from "./format.js";
 import { html, useMemo } from "./library.js";

@@ -2,7 +2,6 @@
 
 import { canAudit, canChange, canSeeLicenseAndPolicy } from "./api.js";
 import { confirmDrain } from "./changes.js";
-import { eventText } from "./audit-text.js";
 import { ClientName, isLingering } from "./client-name.js";
 import { formatCount, formatDatesIn, formatNumber, formatQuotesIn, formatTime } from "./format.js";
 import { canSeeLastBackup, LastBackup } from "./last-backup.js";
@@ -169,7 +168,7 @@ function EventText({ event }) {
   if (event.kind === "missed") return `${formatCount(event.count, "event is", "events are")} missing here`;
   if (event.kind === "offline") return html`<${OfflineEventText} event=${event} />`;
   if (event.kind === "returned" && isForBooking(event.checkout)) return html`<${BookingEventText} event=${event} />`;
-  if (!verb || !event.feature) return html`<bdi>${formatQuotesIn(formatDatesIn(eventText(event)))}</bdi>`;
+  if (!verb || !event.feature) return html`<bdi>${formatQuotesIn(formatDatesIn(event.text || event.kind))}</bdi>`;
   const what = `${verb} ${formatCount(requested(event).count, unitOf(requested(event).feature))} of`;
   const revoked = event.kind === "revoked" && !REVOCATION_VERBS[event.reason];
   return html`<${ClientName} client=${event.client} /> ${what} <b>${requested(event).feature}</b>${unitsSuffix(event)}${revoked && " (revoked)"}${event.kind === "waiting" && queuePositionText(event)}`;

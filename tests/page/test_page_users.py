@@ -1,6 +1,5 @@
 """The web UI for users (search, wait estimates, release requests) and for administrators."""
 
-import json
 import re
 from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime, timedelta
@@ -398,51 +397,34 @@ def test_the_audit_log_describes_each_change(open_ui, pool):
     )
 
 
-def test_the_audit_log_is_described_from_its_fields_not_its_text(open_ui, pool):
+def test_the_audit_log_shows_an_older_servers_records_as_stored(open_ui, pool):
     assert pool.ask("alpha", "PUT", "/v1/pool", {"shown_as": "Acme, Inc"}).status == 200
     audit = pool.get("alpha", "/v1/audit").body
     last = audit["records"][-1]
-    flags = [{"name": name, "value": "True"} for name in ("changing", "public")]
-    last["change"]["after"] += flags
-    reworded = last | dict.fromkeys(("who", "what", "before", "after", "outcome"), "reworded")
-    earlier_release = {name: value for name, value in last.items() if name != "change"}
-    audit["records"] = [earlier_release | {"number": 0}, reworded]
+    earlier_release = {name: value for name, value in last.items() if name != "text"}
+    audit["records"] = [earlier_release | {"number": 0}, last]
     page = open_ui(
         "#/log", before=lambda p: p.route("**/v1/audit", lambda r: r.fulfill(json=audit))
     )
     new, old = (page.get_by_role("row").nth(at) for at in (1, 2))
     expect(new).to_contain_text(re.compile("admin token.*Set the pool's name.*as Acme, Inc.*done"))
-    expect(new).not_to_contain_text("reworded")
-    expect(new).to_contain_text("as Acme, Inc; public yes.")
-    expect(old).to_contain_text(re.compile("Set pool shown_as Acme, Inc.*as Acme, Inc.*done"))
+    expect(old).to_contain_text(re.compile("Set pool shown_as=Acme, Inc.*as Acme, Inc.*done"))
 
 
-def test_events_and_denials_are_described_from_their_fields_not_their_text(open_ui, pool):
+def test_denials_are_described_from_their_fields_not_their_text(open_ui, pool):
     (denial, *_) = wait_for(
         lambda: pool.get("alpha", "/v1/denials?feature=cad&user=eve")["events"], 30.0, "a denial"
     )
     earlier_release = {name: value for name, value in denial.items() if name != "summary"}
     earlier_release |= {"id": "alpha.1.9", "client": {"user": "olga"}, "text": "cad: too few"}
     denials = {"events": [denial | {"text": "reworded"}, earlier_release]}
-    drain = {"action": "drain", "params": {"server": "beta", "on": "True"}}
-    stream = ""
-    for at, change in enumerate([{"action": "remove_authorization"}, drain]):
-        event = {"id": f"alpha.1.{at}", "time": denial["time"], "server": "alpha"}
-        event |= {"kind": "administration", "text": "reworded"}
-        event["change"] = change | {"user": "erika", "effect": "done"}
-        stream += f"data: {json.dumps(event)}\n\n"
-
-    def reword(page):
-        page.route("**/v1/denials*", lambda route: route.fulfill(json=denials))
-        page.route(
-            "**/v1/events*", lambda r: r.fulfill(body=stream, content_type="text/event-stream")
-        )
-
-    page = open_ui("#/feature/cad", before=reword)
+    page = open_ui(
+        "#/feature/cad",
+        before=lambda p: p.route("**/v1/denials*", lambda r: r.fulfill(json=denials)),
+    )
     expect(page.locator(".denied")).to_contain_text(denial["summary"])
     expect(page.locator(".denied")).to_contain_text("Reason: cad: too few.")
-    expect(page.locator(".events")).to_contain_text("erika drained beta")
-    expect(page.locator("main")).not_to_contain_text(re.compile("reworded|revoked a checkout"))
+    expect(page.locator("main")).not_to_contain_text("reworded")
 
 
 @pytest.mark.browser_errors(NO_TOKEN)

@@ -42,7 +42,7 @@ def test_administrator_lists_the_queue_and_moves_a_request_to_the_front(calm):
         moved = [(1, "gamma"), (2, "beta")]
         for name in calm.names:  # Any server may be the one that passes the seat on.
             wait_for(lambda at=name: queue_entries(calm, at) == moved, 20, "gamma is first")
-        assert f"serve first id={id} who=1 of cam, gamma@" in calm.licraft("audit", "show").stdout
+        assert "moved gamma@" in calm.licraft("audit", "show").stdout
         one.checkin()
         wait_for(lambda: served, 20, "somebody has a seat")
         others.checkin()

@@ -7,6 +7,7 @@ from licraft.core.log import commands as c
 from licraft.core.log import commands as s
 from licraft.core.log.commands import SetPool
 from licraft.schema.audit import AuditValue, parse_audit_change
+from licraft.server.events.audit_text import describe_record
 
 
 def recorded(command, who="admin 3f2a91bc (ann@ws12)"):
@@ -72,3 +73,29 @@ def test_licensed_seats_name_their_feature_and_a_refusal_its_code():
     )
     assert change.after == [AuditValue("codes", "2"), AuditValue("entitled", "5", "cad pro")]
     assert (change.effect, change.code) == ("refused", "stale_sequence")
+
+
+@pytest.mark.parametrize(
+    ("command", "words"),
+    [
+        (c.Drain(GAMMA, on=True), "drained gamma|drained yes"),
+        (c.AddAllocations(CAD, -2, ""), "retired 2 seats of cad|"),
+        (c.SetDistribution(CAD, ((ALPHA, 10), (BETA, 20))), "distributed cad: alpha 10, beta 20|"),
+        (c.SetDistribution(CAD, ()), "cleared the distribution of cad|"),
+        (c.RecordRevocation("x", "1 of cad, {a}=b@ws1"), "revoked 1 seat of cad from {a}=b@ws1|"),
+        (c.RecordRevocation("x", ""), "revoked a checkout of an unknown holder|"),
+        (c.ServeFirst("x" * 500, "1 of cad, ann"), "serve first id xxx|"),
+        (
+            SetPool(shown_as="a+b", public=True),
+            "set the pool's name, guest access|as a+b; public yes",
+        ),
+    ],
+)
+def test_a_record_is_put_into_words(command, words):
+    pool = licensed(30)
+    pool.now(c.Audited("admin 3f2a91bc (ann@ws12)", "10.0.0.7", command))
+    text = describe_record(pool.state.audit.recent[-1], lambda _: "seat")
+    action, after = words.split("|")
+    assert (text.actor, text.action[: len(action)]) == ("ann@ws12 (admin token)", action)
+    assert after in text.after
+    assert not set("=^:") & set(text.before + text.after)

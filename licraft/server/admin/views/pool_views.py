@@ -52,6 +52,7 @@ from licraft.server.checkout.model.responses import (
 )
 from licraft.server.consensus.server_lease import ServerLease
 from licraft.server.context import ServerContext
+from licraft.server.events.audit_text import describe_record
 from licraft.server.events.stream import product_view
 from licraft.server.health.blocked_seats import advise_on_blocked_seats
 from licraft.server.health.checks import HealthChecks
@@ -543,6 +544,7 @@ class PoolViews:
                 **asdict(r),
                 sha256=r.sha256,
                 change=parse_audit_change(r.who, r.what, r.outcome, r.before, r.after),
+                text=describe_record(r, self._license_manager.terms.unit_of),
             )
             for r in audit.records_after(after)
         ]
