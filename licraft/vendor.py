@@ -86,7 +86,7 @@ from licraft.licensing.license_file import (
     write_license_file,
 )
 from licraft.licensing.lint import LicenseWarning, lint_license_code
-from licraft.licensing.sales import Sale
+from licraft.licensing.sale import Sale
 from licraft.licensing.sales_register import Register
 
 __all__ = [

@@ -510,13 +510,11 @@ def make_renewal(key: VendorPrivateKey, old: LicenseCode, **terms: Any) -> str:
     if old.is_local and is_extended and not may_allow_less(merge_terms(kept, terms), old):
         kept["starts"] = old.starts
     id = ""
-    stem = RENEWAL_ID_SUFFIX.sub("", old.id)
     if machine != old.machine:
         kept |= {"starts": None, "expires": old.expires}
-        move = hashlib.sha256(f"{old.id} {machine}".encode()).hexdigest()[:6]
-        id = f"{_MOVE_ID_SUFFIX.sub('', stem)}:moved-{move}"
+        id = make_move_id(old, machine or "")
     elif terms.get("expires"):
-        id = f"{stem}:{terms['expires']}"
+        id = f"{RENEWAL_ID_SUFFIX.sub('', old.id)}:{terms['expires']}"
     kept["id"] = id if 0 < len(id) <= MAX_ID_CHARS else None
     new = merge_terms(kept, terms)
     ids = list(new.pop("replaces", ()))
@@ -524,6 +522,12 @@ def make_renewal(key: VendorPrivateKey, old: LicenseCode, **terms: Any) -> str:
     if overlaps and not old.is_local and old.id not in ids:
         ids += old.replaces or ()
     return make_code(key, **new, replaces=dict.fromkeys((old.id, *ids)))
+
+
+def make_move_id(old: LicenseCode, place: str) -> str:
+    """Return the ID of the code that moves `old` to a machine or pool key. It may be too long."""
+    stem = _MOVE_ID_SUFFIX.sub("", RENEWAL_ID_SUFFIX.sub("", old.id))
+    return f"{stem}:moved-{hashlib.sha256(f'{old.id} {place}'.encode()).hexdigest()[:6]}"
 
 
 def _explain_order_error(message: str, form: type[_LicenseCodeOrder]) -> str:
@@ -621,6 +625,8 @@ def code_view(code: LicenseCode, status: str) -> CodeView:
 
 def describe_code(code: LicenseCode) -> str:
     """Say what a license code grants, as in `5 of cad` or `sim at 25 units per seat`."""
+    if code.cancels:
+        return f"the cancellation of {code.cancels} ({code.feature})"
     if code.price is not None:
         return f"{code.feature} at {format_price(code)}"
     seats = f"{code.count} of {code.feature}"

@@ -8,7 +8,7 @@ import hashlib
 import re
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
-from datetime import date
+from datetime import UTC, date, datetime
 
 from licraft.core.licenses.license import LicenseCode
 from licraft.licensing.codes import describe_code, vendor_of
@@ -18,6 +18,7 @@ from licraft.licensing.license_checks import find_license_faults
 from licraft.licensing.license_file import MAX_CODES, write_license_file
 from licraft.licensing.price_checks import check_for_any_pool
 from licraft.licensing.received_licenses import ADDITIVE_NOTE
+from licraft.licensing.replacement_lists import may_share_pool
 from licraft.licensing.sales import SalesHistory
 from licraft.util.text_input import to_safe_line
 
@@ -67,6 +68,21 @@ def format_local_license(codes: Iterable[LicenseCode]) -> str:
     return _format_code_list(_LOCAL_INSTRUCTIONS, codes)
 
 
+def join_with_current_codes(code: LicenseCode, earlier: Iterable[LicenseCode]) -> str:
+    """Return a code's text, after that of the `earlier` codes that a machine needs until it starts.
+
+    A customer saves a local license over the old file.
+    """
+    today = datetime.now(UTC).date()
+    is_waiting = code.is_local and (code.starts or today) > today
+    current = (
+        each.code
+        for each in (earlier if is_waiting else ())
+        if each.is_local and each.machine == code.machine and (each.expires or today) >= today
+    )
+    return "\n".join([*current, code.code])
+
+
 def lint_local_license(codes: Sequence[LicenseCode], today: date) -> Iterator[str]:
     """Yield a warning for each code that would lock out a customer who has only this file."""
     valid = {
@@ -94,11 +110,12 @@ def plan_customer_files(
         # A pool rejects a file with a key that it no longer trusts, and keeps other keys' codes.
         elif vendor_of(sale.code, keys):
             pooled.append(sale.code)
-        elif not sales.find_replacement_sales(sale):
+        elif not (sale.code.cancels or sales.find_replacement_sales(sale)):
             warn(f"{sale.code.id} for {customer} is left out: this key did not sign it")
     if local:
         yield from _plan_local_files(customer, local)
-    if len({bool(code.pool_key) for code in pooled}) > 1 and len(_group_by_pool(pooled)) == 1:
+    sold = [code for code in pooled if not code.cancels]
+    if len({bool(code.pool_key) for code in sold}) > 1 and len(_group_by_pool(sold)) == 1:
         warn(f"the file for {customer} has bound and unbound codes: check that one pool uses both")
     if pooled:
         yield from _plan_pool_files(customer, pooled, sales.today)
@@ -123,10 +140,16 @@ def _plan_local_files(customer: str, codes: Sequence[LicenseCode]) -> Iterator[C
 def _plan_pool_files(
     customer: str, codes: Sequence[LicenseCode], today: date
 ) -> Iterator[CustomerFile]:
-    groups = _group_by_pool(codes)
+    sold = [code for code in codes if not code.cancels]
+    groups = _group_by_pool(sold) if sold else {}
     # A code without a pool key may be in use in any of several pools. Putting it in each pool's
     # file would multiply its seats, and a license file without it would remove them.
-    is_certain = len(groups) == 1 or all(code.pool_key for code in codes)
+    is_certain = len(groups) == 1 or all(code.pool_key for code in sold)
+    for code in (each for each in codes if each.cancels):
+        sharing = [own for own in groups.values() if all(may_share_pool(code, c) for c in own)]
+        label = f"pool-{_hash_name(code.pool_key or '')}" if groups else "pool"
+        for own in sharing or [groups.setdefault(label, [])]:
+            own.append(code)
     for label, own in groups.items():
         # The units for a price may have been sold outside the register.
         faults = check_for_any_pool(find_license_faults, own, today)
@@ -168,6 +191,8 @@ def _format_code_list(header: str, codes: Iterable[LicenseCode]) -> str:
 
 
 def _describe_in_comment(code: LicenseCode) -> str:
+    if code.cancels:
+        return _format_comment(f"{describe_code(code)}, which needs licraft 2.0 or later")
     parts = [
         describe_code(code),
         code.version and f"up to version {code.version}",

@@ -6,7 +6,8 @@ from dataclasses import dataclass, field
 from licraft.licensing.codes import vendor_of
 from licraft.licensing.keys import VendorPublicKey
 from licraft.licensing.quoting import first_of
-from licraft.licensing.sales import Sale, SalesHistory
+from licraft.licensing.sale import Sale
+from licraft.licensing.sales import SalesHistory
 
 
 @dataclass(slots=True)
@@ -41,7 +42,8 @@ def plan_publication(
         current = set(sales.list_current_sales(customer))
         unbound = []
         foreign = []
-        for sale in (each for each in sales.list_sales(customer) if not each.code.is_local):
+        sold = sales.list_sales(customer)
+        for sale in (s for s in sold + sales.list_cancellations(sold) if not s.code.is_local):
             pool_key = sale.code.pool_key
             if pool_key and (signer := vendor_of(sale.code, keys)):
                 empty = PoolUpdate(by_fingerprint[signer], pool_key)
@@ -51,7 +53,7 @@ def plan_publication(
                     owners.setdefault(pool_key, {})[customer] = None
             elif sale in current and not pool_key:
                 unbound.append(sale)
-            elif sale in current and not sales.find_replacement_sales(sale):
+            elif sale in current and not (sale.code.cancels or sales.find_replacement_sales(sale)):
                 foreign.append(sale)
         for skipped, reason in (
             (unbound, "a code without a pool key works in any pool, so send it yourself"),

@@ -10,7 +10,7 @@ import hashlib
 import math
 import re
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, fields, replace
+from dataclasses import dataclass, replace
 from datetime import date, timedelta
 from typing import Any
 
@@ -24,6 +24,7 @@ from licraft.core.licenses.license import (
     license_code_statuses,
 )
 from licraft.errors import LicenseError
+from licraft.licensing.cancellations import Cancellations, last_day_of
 from licraft.licensing.codes import (
     KEY_ID_SUFFIX,
     MAX_ID_CHARS,
@@ -50,7 +51,7 @@ from licraft.licensing.inheritance import (
 )
 from licraft.licensing.keys import VendorPrivateKey, VendorPublicKey
 from licraft.licensing.license_checks import find_mixed_named_users
-from licraft.licensing.license_models import is_same_trial, shown_count
+from licraft.licensing.license_models import is_same_trial
 from licraft.licensing.lint import suggest_spelling
 from licraft.licensing.pasted_text import PREFIX
 from licraft.licensing.pool_history import PoolRequest, validate_history
@@ -60,10 +61,9 @@ from licraft.licensing.price_checks import (
     find_price_warnings,
     raise_if_faults,
 )
-from licraft.licensing.prices import format_price, signed_count
+from licraft.licensing.prices import signed_count
 from licraft.licensing.quoting import first_of, shown
 from licraft.licensing.repeated_orders import (
-    extract_comparable_terms,
     has_terms,
     is_result_of,
     read_last_day,
@@ -76,6 +76,7 @@ from licraft.licensing.replacement_lists import (
     may_share_pool,
     reject_final_id,
 )
+from licraft.licensing.sale import Sale, reject_id_conflict, resolve_customer
 from licraft.licensing.sale_mix_ups import MixUpDetector
 from licraft.licensing.term_changes import find_wider_terms
 from licraft.schema.license_proofs import DEFAULT_GRACE_DAYS
@@ -84,20 +85,10 @@ from licraft.util.plurals import format_count
 _UPGRADE_ID_SUFFIX = re.compile(r":v[\w.-]+(:[0-9]+)?$")
 """Matches the version suffix that is appended to the ID of an upgrade."""
 _MAX_SPELLING_HINTS = 10
-_TRIAL_CUSTOMER = "Trial"
-"""The customer of a trial that anyone may download."""
 
 
 @dataclass(frozen=True, slots=True)
-class Sale:
-    """A license code and the customer it was issued to."""
-
-    customer: str
-    code: LicenseCode
-
-
-@dataclass(frozen=True, slots=True)
-class _Period:
+class Period:
     """Consecutive days on which the code of a sale applies."""
 
     sale: Sale
@@ -121,6 +112,9 @@ class SalesHistory:
         """Each customer's latest email address, by `make_customer_key`."""
         self.sale_emails: dict[str, str | None] = {}
         """The address that each unsaved sale was made to, by `key_of`."""
+        self.canceled = Cancellations()
+        """Contains each code that is void, because its sale was canceled or moved."""
+        self._cancellations: dict[str, Sale] = {}
         self._warnings: list[str] = []
         self._served_customers: dict[str, None] = {}
         self._mix_ups = MixUpDetector()
@@ -138,8 +132,13 @@ class SalesHistory:
         `sold` holds the dates on which the sale may have been made.
         """
         id = self.key_of(sale.code)
+        if sale.code.cancels:
+            if self._cancellations.setdefault(id, sale) is not sale:
+                return False
+            self.canceled.add(sale.code)
+            return True
         if known := self._by_id.get(id):
-            _reject_id_conflict(known, sale)
+            reject_id_conflict(known, sale)
             return False
         self._by_id[id] = sale
         self._sale_dates[id] = sold
@@ -179,6 +178,28 @@ class SalesHistory:
             raise LicenseError(f"the register has no customer {shown(customer)}{hint}")
         return list(self._by_customer[name])
 
+    def list_canceled_sales(self) -> list[Sale]:
+        """Return the sales whose codes nobody may use today: moved, or past their last day."""
+        return [
+            sale
+            for sale in self.list_sales()
+            if any(
+                (last_day_of(each) or date.min) < self.today
+                for each in self.canceled.list_voiding(sale.code)
+            )
+        ]
+
+    def list_cancellations(self, sales: Iterable[Sale]) -> list[Sale]:
+        """Return the cancellations that make the codes of these sales void."""
+        found = (each for sale in sales for each in self.canceled.list_voiding(sale.code))
+        return [self._cancellations[each.id] for each in found]
+
+    def find_last_day(self, sale: Sale) -> date | None:
+        """Return the day on which a cancellation ends a sale, whichever of its codes is given."""
+        codes = [sale.code, *self.list_predecessors(sale)] if self._cancellations else []
+        days = (last_day_of(each) for code in codes for each in self.canceled.list_for(code))
+        return min(filter(None, days), default=None)
+
     def list_customers(self) -> list[str]:
         """Return the customers' names, as they are spelled in their first sales."""
         return [sales[0].customer for sales in self._by_customer.values()]
@@ -194,12 +215,15 @@ class SalesHistory:
     def list_current_sales(self, customer: str) -> list[Sale]:
         """Return the sales whose codes a customer needs today or later.
 
-        They include a code in its grace period, and an expired one in a chain of replacements.
+        They include a code in its grace period, an expired one in a chain of replacements, and the
+        cancellation of a code that could still be used.
         """
-        sales = [sale for sale in self.list_sales(customer) if not self._has_moved(sale)]
+        sales = self.list_sales(customer)
         usable = [sale for sale in sales if not _is_grace_over(sale, self.today)]
-        needed = set(_walk_replacement_chain(usable, self.find_replacement_sales))
-        return [sale for sale in sales if sale in needed]
+        gone = {sale for sale in sales if sale.code in self.canceled or self._has_moved(sale)}
+        first = (sale for sale in usable if sale not in gone)
+        needed = set(_walk_replacement_chain(first, self.find_replacement_sales)) - gone
+        return [sale for sale in sales if sale in needed] + self.list_cancellations(usable)
 
     def _has_moved(self, sale: Sale) -> bool:
         """Return whether a code for another machine or pool has taken over for good."""
@@ -212,7 +236,7 @@ class SalesHistory:
         )
 
     def list_expiring(self, days: int, customer: str | None = None) -> list[Sale]:
-        """Return the unrenewed sales that expire, or expired, within `days` of today."""
+        """Return the unrenewed, uncanceled sales that expire or expired within `days` of today."""
         near = [
             sale
             for sale in self.list_sales(customer)
@@ -222,6 +246,7 @@ class SalesHistory:
             s
             for s in near
             if all(_expiry_date(n) < _expiry_date(s) for n in self.find_replacement_sales(s))
+            and not (s.code in self.canceled or self.find_last_day(s))
         ]
         return sorted(unrenewed, key=_expiry_date)
 
@@ -236,13 +261,26 @@ class SalesHistory:
         """Return the sale with this ID, followed by its direct and indirect replacements."""
         return _walk_replacement_chain([self.get_sale(id)], self.find_replacement_sales)
 
+    def list_linked(self, id: str) -> list[Sale]:
+        """Return all codes of one sale: those that replacements link to this ID, either way."""
+        first = self.get_sale(id)
+        own = set(self.list_sales(first.customer))
+
+        def step(sale: Sale) -> list[Sale]:
+            linked = self.find_replacement_sales(sale) + self._find_replaced_sales(sale)
+            return [each for each in linked if each in own]
+
+        return _walk_replacement_chain([first], step)
+
     def compute_statuses(self) -> dict[str, CodeStatus]:
         """Return the status of each license code, by `key_of`.
 
         The statuses assume that each customer has installed all codes that were sold to them.
         """
         found: dict[str, CodeStatus] = {}
-        for sales in self._by_customer.values():
+        for sold in self._by_customer.values():
+            sales = [sale for sale in sold if sale.code not in self.canceled]
+            found |= dict.fromkeys((self.key_of(sale.code) for sale in sold), CodeStatus.CANCELED)
             # Without these fields, the rules of a pool apply to every code.
             codes = tuple(replace(s.code, pool=None, machine=None, trial_days=None) for s in sales)
             statuses = license_code_statuses(LicenseFile(None, 1, "", codes), "", self.today)
@@ -261,6 +299,8 @@ class SalesHistory:
 
     def review_sale(self, sale: Sale, intended: Collection[str] | None = ()) -> Iterator[str]:
         """Yield warnings about a sale that only the customer's other sales reveal."""
+        if sale.code in self.canceled:
+            yield f"the code {sale.code.id} has been canceled: do not send it"
         yield from self._review_replacement(sale, intended)
         yield from self._review_named_users(sale)
         if (price := sale.code.price) is None:
@@ -293,7 +333,8 @@ class SalesHistory:
 
     def _list_codes(self, customer: str, features: Collection[str]) -> list[LicenseCode]:
         sales = self._by_customer.get(make_customer_key(customer), ())
-        return [sale.code for sale in sales if sale.code.feature in features]
+        codes = (sale.code for sale in sales if sale.code.feature in features)
+        return [code for code in codes if code not in self.canceled]
 
     def _review_replacement(self, sale: Sale, intended: Collection[str] | None) -> Iterator[str]:
         """Yield a warning for each way in which a sale grants more than the codes it replaces.
@@ -342,7 +383,7 @@ class SalesHistory:
         code = sale.code
         customer = make_customer_key(sale.customer)
         name = self._by_customer.get(customer, [sale])[0].customer
-        review = list(self._mix_ups.review_order(name, code, email))
+        review = [] if code.cancels else list(self._mix_ups.review_order(name, code, email))
         if self.index_sale(sale):
             self.unsaved[self.key_of(code)] = sale
             self.sale_emails[self.key_of(code)] = email or self.get_email(name)
@@ -355,7 +396,7 @@ class SalesHistory:
         if email:
             self.index_email(sale, email)
         self._served_customers[name] = None
-        return self._by_id[self.key_of(code)]
+        return (self._cancellations if code.cancels else self._by_id)[self.key_of(code)]
 
     def sell(self, key: VendorPrivateKey, order: Mapping[str, Any], default_id: str = "") -> Sale:
         """Issue the license code for an order, or return the earlier sale for a repeated order.
@@ -393,7 +434,7 @@ class SalesHistory:
             made = self._sign_replacement(key, complete, old, default_id)
         else:
             made = self._sign_replacement(key, terms, old, default_id)
-        sale = Sale(_resolve_customer(made, customer, old), made)
+        sale = Sale(resolve_customer(made, customer, old), made)
         if history and made.pool_key:
             self.record_request(sale, PoolRequest(made.pool_key, history))
         if before := before or self._find_repeated_order(key, terms, sale, old):
@@ -402,6 +443,12 @@ class SalesHistory:
             ):
                 self._warn_of_repeated_renewal(old[0], before)
             return self._record_sale(before, email)
+        ends = (self.find_last_day(latest) for each in old for latest in self._list_latest(each))
+        if (last_day := min(filter(None, ends), default=date.max)) < _expiry_date(sale):
+            raise LicenseError(
+                f"{old[0].code.id} has been canceled, and its last day is {last_day}: to continue "
+                "with this customer, sell a new code"
+            )
         for each in old:
             self._reject_second_replacement(each, made, OVERDRAFT in terms.get("options", ()))
         require_binding(made, select_latest([each.code for each in old]), terms.get("any_pool"))
@@ -502,16 +549,6 @@ class SalesHistory:
             )
         return made
 
-    def move(self, key: VendorPrivateKey, id: str, machine: str) -> Sale:
-        """Move a node-locked license to `machine`. `id` may be that of any of its codes."""
-        chain = self.list_chain(id)
-        latest = next((sale for sale in chain if not self.find_replacement_sales(sale)), chain[0])
-        if latest.code.machine is None:
-            raise LicenseError(f"{latest.code.id} is not node-locked, so it cannot be moved")
-        if latest.code.machine == machine:
-            return latest
-        return self.sell(key, {"renews": self.key_of(latest.code), "machine": machine})
-
     def list_predecessors(self, sale: Sale) -> list[LicenseCode]:
         """Return the codes that a sale replaces, directly or not."""
         return [
@@ -584,14 +621,7 @@ class SalesHistory:
         """
         if all(old == key.public for old in old_keys):
             raise LicenseError("the old key is the same as the new key: pass the new private key")
-        current = [
-            period
-            for sale in self.list_sales(customer)
-            for period in self._list_periods(sale)
-            if period.last_day >= self.today
-        ]
-        # A renewal comes after the code that it renews, so that it can name that code's new ID.
-        current.sort(key=lambda period: period.first_day)
+        current = self.list_current_periods(self.list_sales(customer))
         found = []
         reissued = dict[str, Sale]()
         for period in current:
@@ -600,8 +630,9 @@ class SalesHistory:
             if signer == key.public.fingerprint:
                 found.append(sale)
             elif signer:
-                found.append(self._reissue_period(key, period, signer, reissued))
-                reissued[self.key_of(sale.code)] = found[-1]
+                id = f"{KEY_ID_SUFFIX.sub('', sale.code.id)}:key-{key.public.fingerprint[:4]}"
+                changes = {"vendor": None} if sale.code.vendor == signer else {}
+                found.append(self.reissue_period(key, period, {**changes, "id": id}, reissued))
             else:
                 warn(f"{sale.code.id} for {sale.customer} is skipped: the old key did not sign it")
         if current and not found:
@@ -618,23 +649,33 @@ class SalesHistory:
         if request.history:
             self.requests.append((sale.customer, request))
 
-    def _reissue_period(
-        self, key: VendorPrivateKey, period: _Period, signer: str, reissued: Mapping[str, Sale]
+    def list_current_periods(self, sales: Iterable[Sale]) -> list[Period]:
+        """Return the periods, today or later, in which the codes of these sales apply."""
+        valid = (sale for sale in sales if sale.code not in self.canceled)
+        periods = (each for sale in valid for each in self._list_periods(sale))
+        # A renewal comes after the code that it renews, so that it can name that code's new ID.
+        return sorted((p for p in periods if p.last_day >= self.today), key=lambda p: p.first_day)
+
+    def reissue_period(
+        self,
+        key: VendorPrivateKey,
+        period: Period,
+        changes: Mapping[str, Any],
+        reissued: dict[str, Sale],
     ) -> Sale:
         """Sign the terms of a sale again with `key`, and record the new code as its replacement.
 
         The new code is valid only in `period`. The other replacements of the old code cannot name
-        it, so their seats would otherwise add up.
+        it, so their seats would otherwise add up. `changes` has its ID and any other new terms.
+        `reissued` collects the new sales of one command, by the codes that they copy.
         """
         sale = period.sale
         code = sale.code
-        terms = inherited_terms(code)
+        terms = {**inherited_terms(code), **changes}
         terms["starts"] = code.starts if period.first_day == _start_date(sale) else period.first_day
         terms["expires"] = (
             code.expires if period.last_day == _expiry_date(sale) else period.last_day
         )
-        if code.vendor == signer:
-            terms["vendor"] = None
         older = [each for each in self._find_legacy_peers(sale) if _is_newer_version(sale, each)]
         earlier = _walk_replacement_chain([sale, *older], self._find_replaced_sales)
         twins = [twin for each in earlier if (twin := reissued.get(self.key_of(each.code)))]
@@ -645,7 +686,7 @@ class SalesHistory:
             if _expiry_date(each) < period.first_day and not self.find_replacement_sales(each)
         ]
         replaced = list(dict.fromkeys([sale, *twins, *ended, *older]))
-        id = f"{KEY_ID_SUFFIX.sub('', code.id)}:key-{key.public.fingerprint[:4]}"
+        id = terms.pop("id")
         if len(id) > MAX_ID_CHARS or self._is_id_taken(id, code):
             id = self._make_short_id(id)
         try:
@@ -653,21 +694,22 @@ class SalesHistory:
             self._reject_unnamed_codes(Sale(sale.customer, made))
         except LicenseError as error:
             raise LicenseError(f"{code.id} cannot be reissued: {error}") from None
-        return self.record_external_code(sale.customer, made)
+        reissued[self.key_of(code)] = self.record_external_code(sale.customer, made)
+        return reissued[self.key_of(code)]
 
-    def _list_periods(self, sale: Sale) -> Iterator[_Period]:
+    def _list_periods(self, sale: Sale) -> Iterator[Period]:
         """Yield the periods in which a sale's code is valid, and none of its replacements is."""
         later = _walk_replacement_chain([sale], self.find_replacement_sales)[1:]
         later += [each for each in self._find_legacy_peers(sale) if _is_newer_version(each, sale)]
         first_day, last_day = _start_date(sale), _expiry_date(sale)
         for each in sorted(later, key=_start_date):
             if first_day < _start_date(each):
-                yield _Period(sale, first_day, min(last_day, _start_date(each) - timedelta(days=1)))
+                yield Period(sale, first_day, min(last_day, _start_date(each) - timedelta(days=1)))
             # A reissued trial starts afresh, which must not follow a license that was paid for.
             if _expiry_date(each) >= last_day or sale.code.trial_days:
                 return
             first_day = max(first_day, _expiry_date(each) + timedelta(days=1))
-        yield _Period(sale, first_day, last_day)
+        yield Period(sale, first_day, last_day)
 
     def _find_legacy_peers(self, sale: Sale) -> list[Sale]:
         """Return the sales that compete with `sale` by version, as in licraft's first release."""
@@ -702,7 +744,7 @@ class SalesHistory:
         code = read_code_to_renew(name, key)
         known = self._by_id.get(self.key_of(code))
         return self.record_external_code(
-            known.customer if known else _resolve_customer(code, customer, []), code
+            known.customer if known else resolve_customer(code, customer, []), code
         )
 
     def _sign_replacement(
@@ -765,7 +807,7 @@ class SalesHistory:
         if known := self._by_id.get(self.key_of(sale.code)):
             if is_same_order(known):
                 return known
-            _reject_id_conflict(known, sale)
+            reject_id_conflict(known, sale)
         if "id" in terms:
             return None
         if old:
@@ -928,57 +970,3 @@ def _start_date(sale: Sale) -> date:
 
 def _expiry_date(sale: Sale) -> date:
     return sale.code.expires or date.max
-
-
-def _resolve_customer(code: LicenseCode, given_name: str | None, old: Iterable[Sale]) -> str:
-    """Return the name of the customer to whom a new license code belongs.
-
-    Raises LicenseError if the new code replaces another customer's code.
-    """
-    customer = given_name
-    for sale in old:
-        customer = customer or sale.customer
-        fault = ""
-        if sale.code.feature != code.feature:
-            fault = f"is for {sale.code.feature}, not for {code.feature}"
-        elif make_customer_key(sale.customer) != make_customer_key(customer):
-            fault = f"was sold to {sale.customer}, not to {customer}"
-        elif sale.code.is_local != code.is_local and not given_name:
-            fault = "would stay valid in addition to the new code: name the customer to confirm it"
-        elif code.pool_key and sale.code.pool_key not in (None, code.pool_key) and not given_name:
-            fault = f"is bound to another pool of {sale.customer}: name the customer to confirm it"
-        if fault:
-            raise LicenseError(f"{sale.code.id} {fault}")
-    if not customer and code.trial_days and not code.machine:
-        return _TRIAL_CUSTOMER
-    if not customer:
-        raise LicenseError("the register needs the customer's name: --customer, or `customer`")
-    return customer
-
-
-def _reject_id_conflict(existing: Sale, sale: Sale) -> None:
-    """Raise LicenseError if `sale` reuses the ID of a different, known sale.
-
-    The error message lists the differences between the two sales.
-    """
-    ours = extract_comparable_terms(existing.code)
-    theirs = extract_comparable_terms(sale.code)
-    pairs = {f.name: (getattr(ours, f.name), getattr(theirs, f.name)) for f in fields(ours)}
-    pairs["price"] = format_price(ours) or None, format_price(theirs) or None
-    del pairs["is_uncounted"]
-    if ours.is_uncounted or theirs.is_uncounted:
-        pairs["count"] = shown_count(ours), shown_count(theirs)
-    differing = [
-        "other options, or replaces other codes"
-        if name == "options"
-        else f"{name} {'none' if one is None else one}, not {'none' if other is None else other}"
-        for name, (one, other) in pairs.items()
-        if one != other
-    ]
-    if make_customer_key(existing.customer) != make_customer_key(sale.customer):
-        differing.insert(0, f"a customer other than {sale.customer}")
-    if differing or existing.code.code != sale.code.code:
-        raise LicenseError(
-            f"the id {existing.code.id} is already used by a code for {existing.customer} with "
-            f"{'; '.join(differing) or 'another signature'}: each code needs a unique id"
-        )

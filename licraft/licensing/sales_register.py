@@ -21,15 +21,18 @@ from typing import Any
 from licraft.core.licenses.license import REPLACES, LicenseCode
 from licraft.errors import LicenseError
 from licraft.licensing.codes import format_limits, read_code
+from licraft.licensing.customer_files import join_with_current_codes
 from licraft.licensing.customer_names import make_customer_key
 from licraft.licensing.keys import VendorPrivateKey, VendorPublicKey
-from licraft.licensing.license_models import format_model, shown_count
+from licraft.licensing.license_models import format_model, normalize_machine, shown_count
 from licraft.licensing.lint import LicenseWarning, lint_license_code
 from licraft.licensing.pasted_text import PREFIX
 from licraft.licensing.pool_history import record_requests
 from licraft.licensing.prices import format_price
 from licraft.licensing.quoting import first_of, shown
-from licraft.licensing.sales import Sale, SalesHistory
+from licraft.licensing.sale import Sale
+from licraft.licensing.sale_endings import cancel_sale, move_to_machine, move_to_pool
+from licraft.licensing.sales import SalesHistory
 from licraft.licensing.spreadsheet import CsvSheet, make_empty_sheet, parse_possible_dates
 from licraft.util.atomic_files import atomic_write
 from licraft.util.file_kinds import FileKind, explain_wrong_file
@@ -80,6 +83,9 @@ class Register:
 
         `terms` override the terms inherited from that code. If `expires` is a date, `old` may have
         been renewed before: its latest renewal is continued, or returned if it covers that date.
+
+        A node-locked renewal that may allow less starts when the current code expires. The text in
+        its `code.code` then has both codes, on separate lines, because the customer needs both.
         """
         order = {**terms, "renews": old, "expires": expires}
         return self._record_new_sales(lambda sales: [sales.sell(key, order)], order)[0]
@@ -87,10 +93,35 @@ class Register:
     def move(self, key: VendorPrivateKey, old: str, machine: str) -> Sale:
         """Replace the node-locked code whose ID is `old` with one for another machine.
 
-        The old code cannot be revoked, and keeps working until it expires.
+        `old` may be any code of the sale. Those for the old machine are canceled.
         """
-        order = {"renews": old, "machine": machine}
-        return self._record_new_sales(lambda sales: [sales.sell(key, order)], order)[0]
+        return self._record_new_sales(
+            lambda sales: [move_to_machine(sales, key, old, normalize_machine(machine))], None
+        )[0]
+
+    def move_to_pool(
+        self,
+        key: VendorPrivateKey,
+        pool_key: str,
+        *,
+        old: str | None = None,
+        customer: str | None = None,
+    ) -> list[Sale]:
+        """Move the sale with the code `old`, or all sales of `customer`, to another pool.
+
+        Return the codes for that pool, which have the same terms. The old ones are canceled.
+        """
+        return self._record_new_sales(
+            lambda sales: move_to_pool(sales, key, pool_key, old, customer), None
+        )
+
+    def cancel(self, key: VendorPrivateKey, old: str, last_day: date | None = None) -> list[Sale]:
+        """End the sale with the code `old`, including its renewals, at once or after `last_day`.
+
+        Return the codes to send: those for the remaining days, and the signed cancellations.
+        """
+        with update_register(self.path, _issue_license_warning) as sales:
+            return cancel_sale(sales, key, old, last_day)
 
     def upgrade(
         self,
@@ -133,8 +164,12 @@ class Register:
         """Return the sales to one customer, or all sales."""
         return read_sales(self.path, _issue_license_warning).list_sales(customer)
 
+    def current_sales(self, customer: str) -> list[Sale]:
+        """Return what belongs in a customer's license files: current codes and cancellations."""
+        return read_sales(self.path, _issue_license_warning).list_current_sales(customer)
+
     def ending(self, days: int) -> list[Sale]:
-        """Return the unrenewed sales that expire, or expired, within `days` of today."""
+        """Return the unrenewed, uncanceled sales that expire or expired within `days` of today."""
         return read_sales(self.path, _issue_license_warning).list_expiring(days)
 
     def _record_new_sales(
@@ -148,7 +183,11 @@ class Register:
             review = sales.review_sale(sale, intended)
             for warning in (*lint_license_code(sale.code, sales.today), *review):
                 warnings.warn(f"{sale.code.id}: {warning}", LicenseWarning, stacklevel=3)
-        return made
+        texts = (join_with_current_codes(s.code, sales.list_predecessors(s)) for s in made)
+        return [
+            replace(sale, code=replace(sale.code, code=text))
+            for sale, text in zip(made, texts, strict=True)
+        ]
 
 
 def read_sales(path: Path, warn: WarningCallback) -> SalesHistory:
@@ -231,6 +270,7 @@ def _sale_to_row(sale: Sale, sales: SalesHistory) -> dict[str, object]:
         **{"customer": sale.customer, "seats": shown_count(code), "sold": sales.today},
         "email": sales.sale_emails[sales.key_of(code)],
         **{"replaces": " ".join(code.replaces or ()), "options": " ".join(options)},
+        **({"seats": None, "expires": None} if code.cancels else {}),
     }
 
 

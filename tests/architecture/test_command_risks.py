@@ -397,13 +397,20 @@ RISKS = {
         Refuses("lock out the shop", "--yes", f"{ORDERS}the_shop_api_needs_the_current_token"),
         Protects("the printed token", KEY.test),
     ],
+    "vendor cancel": [
+        Refuses(
+            "end a sale for good",
+            "--yes",
+            "unit/cli/licenses/test_vendor_cancel.py::test_a_cancellation_needs_confirmation",
+        )
+    ],
     "vendor code": [UNBOUND, MOVED_TERMS, RENEWED_TERMS, RENEWED_OPTIONS],
     "vendor deliver": [Safe("rewrites the customers' files from the register")],
     "vendor file": [READS],
     "vendor inspect": [READS],
     "vendor keygen": [Safe("never overwrites a key")],
     "vendor list": [READS],
-    "vendor move": [Safe("signs the same terms for the named machine")],
+    "vendor move": [Safe("moves the named sale to the named pool or machine")],
     "vendor publish": [Safe("rewrites the pools' update files from the register")],
     "vendor record": [Safe("adds to the register")],
     "vendor reissue": [Safe("signs the same terms with the named key")],

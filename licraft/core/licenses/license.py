@@ -26,6 +26,12 @@ REPLACES = "replaces"
 """The option that lists the codes that a code replaces. Codes that have it are cumulative."""
 OVERDRAFT = "overdraft"
 """The option that allows seats beyond a code's count. It applies only along with `REPLACES`."""
+CANCELS = "cancels"
+"""The option in which a cancellation names the ID of its code."""
+LAST_DAY = "last_day"
+"""The option with a canceled sale's last day. The cancellation of a moved code has none."""
+CANCELLATION_EXPIRES = date(2000, 1, 1)
+"""The `expires` of every cancellation, so that earlier releases take it for an expired code."""
 UNCOUNTED_SEATS = 10**9
 """The seats that stand for no limit, so that an uncounted feature needs no rules of its own.
 
@@ -51,6 +57,7 @@ class CodeStatus(StrEnum):
     EXPIRED = "expired"
     SUPERSEDED = "superseded"
     REMOVED = "removed"
+    CANCELED = "canceled"
 
 
 @dataclass(slots=True, unsafe_hash=True)
@@ -126,6 +133,11 @@ class LicenseCode:
             if name == REPLACES:
                 return tuple(value.split())
         return None if self.price is None else ()
+
+    @property
+    def cancels(self) -> str:
+        """The ID of the code that this one cancels, or "" if it is not a cancellation."""
+        return dict(self.options).get(CANCELS, "") if self.expires == CANCELLATION_EXPIRES else ""
 
     @property
     def overdraft(self) -> int:

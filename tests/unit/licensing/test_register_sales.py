@@ -10,7 +10,9 @@ from licraft.core.licenses.license import LicenseFile, licensed_seat_counts
 from licraft.errors import LicenseError
 from licraft.licensing.codes import make_code, make_renewal, read_code
 from licraft.licensing.keys import generate
-from licraft.licensing.sales import Sale, SalesHistory
+from licraft.licensing.sale import Sale
+from licraft.licensing.sale_endings import move_to_machine
+from licraft.licensing.sales import SalesHistory
 
 KEY = generate()
 TODAY = date(2030, 6, 1)
@@ -221,7 +223,7 @@ def test_a_node_locked_license_can_be_moved_any_number_of_times():
     machines = "M1-S296E93D8-K5ABC3AF8-NDEEC121F-33C4", "M1-S3F9A02C1-K77D0B1E4-N0C55A9D2-AFD8"
     sales = sold({**ORDER, "id": 64 * "x", "count": None, "machine": machines[1]})
     for number in range(40):
-        assert sales.is_unsaved(sales.move(KEY, 64 * "x", machines[number % 2]))
+        assert sales.is_unsaved(move_to_machine(sales, KEY, 64 * "x", machines[number % 2]))
         sales = later(sales)
 
 

@@ -149,11 +149,11 @@ def test_a_node_locked_license_moves_at_once_and_only_once(key):
     assert run(f"renew a --machine {NEW} {REGISTER}").stdout == done.stdout
     register, third = Register("sales.csv"), format_machine_id([("system", b"third")])
     with pytest.raises(LicenseError, match="already been replaced"):
-        register.move(key, "a", third)
+        register.renew(key, "a", "2090-12-31", machine=third)
     for machine in (OLD, NEW):
         moved = register.move(key, moved.id, machine).code
     listed = run("list --register sales.csv").stdout
-    assert (listed.count("superseded"), listed.count(" valid ")) == (3, 1)
+    assert [listed.count(each) for each in ("canceled", "superseded", " valid ")] == [3, 0, 1]
 
 
 def test_the_features_of_a_trial_share_an_id_also_after_a_reissue():

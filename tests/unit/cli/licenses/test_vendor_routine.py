@@ -247,7 +247,9 @@ def test_a_license_is_found_by_its_machine_and_moved_by_its_first_id():
     run(f"move a --key vendor.key --machine {LAPTOP} --machine {THIRD}", status=2)
     _, done, again = (run(f"move a --key vendor.key --machine {m}") for m in (LAPTOP, THIRD, THIRD))
     assert (again.stdout, "for 3 machines" in done.stderr) == (done.stdout, True)
-    assert delivered_ids() == [[codes_in(done.stdout)[0].id]]
+    ((moved, *cancellations),) = delivered_ids()
+    assert moved == codes_in(done.stdout)[0].id
+    assert [id.partition("-")[0] for id in cancellations] == 3 * ["cancel"]
 
 
 @pytest.mark.parametrize("binding", [f"--machine {PC}", f"--count 1 --pool-key {KEY_A}"])
