@@ -60,6 +60,8 @@ del sys.path[0]
 # Python reads these in spite of -I, and takes them for its own path.
 for name in ("PYTHONEXECUTABLE", "__PYVENV_LAUNCHER__"):
     os.environ.pop(name, None)
+# The installed command starts through a pyvenv.cfg, whose directory Python makes the prefix.
+sys.prefix = sys.exec_prefix = sys.base_prefix
 sys.executable = os.path.join(sys.prefix, "python.exe")
 sys.argv[0] = sys.argv[0].removesuffix(".exe")
 from {module} import main

@@ -117,7 +117,7 @@ def office(tmp_path_factory):
     with start_windows_machine(place, archive) as machine:
         office = Office(machine, place / "vendor")
         yield office
-        for log in office.root.glob("logs/server.log*"):
+        for log in (*office.root.glob("logs/server.log*"), *office.root.glob("daily.log")):
             print(log.read_text())
 
 
