@@ -6,7 +6,7 @@ from licraft.cli.common.parameters.feature_parameter import feature_parameter
 from licraft.cli.common.parameters.options import PoolOptions, license_option, with_pool_options
 from licraft.cli.common.terminal.errors import CommandError
 from licraft.cli.common.terminal.output import sanitize_for_terminal
-from licraft.cli.common.views.holders import fetch_helpful_holders
+from licraft.cli.common.views.holders import warn_of_omitted_holders
 from licraft.cli.common.views.site_listings import (
     format_site_suffix,
     warn_of_unreached_sites,
@@ -51,27 +51,25 @@ def ask(
     with pool_options.create_client() as client:
         client.feature(feature)  # Raises an error if the feature does not exist.
         if version or options:
-            check = client.check(feature, version=version, options=options)
+            check = client.check(feature, version=version, options=options, sites=True)
             if check.reason != "no_seats":
                 raise CommandError(f"no holder is in your way: {check.detail or 'a seat is free'}")
-            found = fetch_helpful_holders(client, check, version, options)
-            found.authorizations = [
-                each
-                for each in found.authorizations
-                if not user or matches_user(user, each.client.user)
-            ]
+            warn_of_omitted_holders(check)
+            unreached = check.unreached
+            found = [h for h in check.holders if not user or matches_user(user, h.client.user)]
         else:
-            found = client.authorizations(feature, user, limit=1000, sites=True)
-            warn_of_unreached_sites(found.unreached)
+            listing = client.authorizations(feature, user, limit=1000, sites=True)
+            found, unreached = listing.authorizations, listing.unreached
+            warn_of_unreached_sites(unreached)
         holders = [
             each
-            for each in found.authorizations
+            for each in found
             if not each.id.startswith(LINGERING)
             and (user or not is_same_user(each.client.user, me))
         ]
         if not holders:
             whose = f"{user} has no" if user else "nobody else has a"
-            where = " in the pools that responded" if found.unreached else ""
+            where = " in the pools that responded" if unreached else ""
             which = " that would help you" if version or options else ""
             raise CommandError(f"{whose} seat of {feature}{which}{where}")
         asks = client.asks(feature, sites=any(each.site for each in holders))

@@ -27,7 +27,7 @@ from licraft.cli.common.terminal.output import (
     print_table,
     wrap_to_terminal,
 )
-from licraft.cli.common.views.holders import add_license_columns, fetch_helpful_holders
+from licraft.cli.common.views.holders import add_license_columns, warn_of_omitted_holders
 from licraft.cli.common.views.queue_messages import format_queue_position
 from licraft.cli.common.views.site_listings import (
     format_site_suffix,
@@ -38,6 +38,7 @@ from licraft.schema.checkout_dry_run import Check, Quote
 from licraft.schema.checkouts import AuthorizationView, ClientInfo, FeatureCount
 from licraft.schema.problems import NAMED_USERS, OVER_LIMIT, OVER_PRICE_TABLE, SEATS_MOVING
 from licraft.schema.queue import QueuedView, QueueList, QueuePosition
+from licraft.util.job_environment import find_booking_name
 from licraft.util.portable.shells import quote_argument
 from licraft.util.user_host_matching import is_same_host, is_same_user
 
@@ -45,7 +46,6 @@ if TYPE_CHECKING:
     from licraft.client import Client
     from licraft.schema.release_own_seats import OwnSeat
 
-_MAX_HOLDERS = 100
 _MAX_HOLDERS_SHOWN = 10
 _MAX_OWN_REQUESTS_SHOWN = 3
 _NO_QUEUE = QueueList([], 0, {}, [])
@@ -100,6 +100,8 @@ def why(
     would be leveled with the user's running programs. FREE omits the units that are reserved for
     others or go to waiting requests first.
 
+    In a job with a booking (LICRAFT_BOOKING), this checks the booked seats.
+
     The exit status is 0 if a checkout would succeed, and 1 if not.
 
     \b
@@ -110,12 +112,11 @@ def why(
 
     requester = build_client_info(user, host, None)
     with pool_options.create_client() as client:
-        check = client.check(
-            feature, count, version, requester.user, requester.host, display, options
-        )
-        sites = check.reason == "no_seats" and _add_holders_at_sites(
-            client, check, version, options
-        )
+        who = requester.user, requester.host, display
+        booking = None if user else find_booking_name()
+        check = client.check(feature, count, version, *who, options, booking=booking, sites=True)
+        warn_of_omitted_holders(check)
+        sites = check.unreached is not UNSET
         queue = (
             _NO_QUEUE
             if pool_options.as_json or check.granted
@@ -152,18 +153,6 @@ def why(
     for what, how in steps:
         click.echo(wrap_to_terminal(f"{what + ':':<18} {how}"))
     return OK if check.granted else DENIED
-
-
-def _add_holders_at_sites(
-    client: Client, check: Check, version: str | None, options: dict[str, str]
-) -> bool:
-    """Complete a parent's list of holders. Return whether the server can query sites."""
-    if not check.sites:
-        return False
-    found = fetch_helpful_holders(client, check, version, options)
-    # Guests may see no IDs.
-    check.holders = [each for each in found.authorizations if each.id][:_MAX_HOLDERS]
-    return found.unreached is not UNSET
 
 
 def _format_needs(version: str | None, options: dict[str, str]) -> str:

@@ -6,6 +6,7 @@ from msgspec import UNSET, Struct, UnsetType
 
 from licraft.schema.checkouts import AuthorizationView, FeatureCount
 from licraft.schema.named_users import NamedUserCounts
+from licraft.schema.unreached_sites import UnreachedSite
 
 
 class Quote(Struct):
@@ -44,7 +45,7 @@ class Check(Struct):
     """
 
     feature: str
-    """The requested feature."""
+    """The requested feature, or the alternative that the result is about."""
     count: int
     """The requested number of seats."""
     granted: bool
@@ -114,7 +115,9 @@ class Check(Struct):
     taken: int | UnsetType = UNSET
     """The seats that are taken: checked out, offline, booked or leased to sites."""
     sites: int | UnsetType = UNSET
-    """Only at a parent: the number of its sites, which `holders` leaves out."""
+    """Only at a parent: the number of its sites, which `holders` covers with `sites=true`."""
+    unreached: list[UnreachedSite] | UnsetType = UNSET
+    """If `holders` covers the sites: those that are missing."""
     warning: str | UnsetType = UNSET
     """Why applications have recently rejected this feature's seats, and the remedy."""
     uncertain: int | UnsetType = UNSET

@@ -177,6 +177,10 @@ class PoolEvent(Struct, omit_defaults=True, frozen=True, gc=False):
     """The application version of a granted or denied request."""
     options: list[str] | None = None
     """The license options that a denied request needed, each as NAME=VALUE."""
+    alternatives: list[str] | None = None
+    """The other features that a denied request would have accepted."""
+    booking: str = ""
+    """The job whose booked seats a denied request wanted to use."""
     other_limits: tuple[SharedLimit, ...] = ()
     """The request's policy limits other than `limit`."""
     groups: tuple[str, ...] = ()

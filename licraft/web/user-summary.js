@@ -14,7 +14,7 @@ import { seatsUpTo, useQueue } from "./queue.js";
 import { openReleaseRequestDialog, setLikelyRequester } from "./release-requests.js";
 import { viewUrl } from "./router.js";
 import { ReleasableSeats } from "./self-release.js";
-import { canGrant, featureNames, featuresPayingFor, productNames } from "./state.js";
+import { canGrant, featureNames, featuresPayingFor, pool, productNames } from "./state.js";
 import { useWaitEstimate } from "./wait-estimate.js";
 import { competesForSeats, seatPositionSuffix, waitReason } from "./wait-reasons.js";
 
@@ -35,9 +35,10 @@ export function UserSummary({ name, filter, select, known, atLeast }) {
     known.booked,
   ].map(own);
   const nameOf = (item) => requested(item).feature;
+  const serves = (item, denial) => [nameOf(denial), ...(denial.alternatives ?? [])].includes(nameOf(item));
   const served = (denial) =>
-    waits.some((item) => nameOf(item) === nameOf(denial)) ||
-    holds.some((item) => nameOf(item) === nameOf(denial) && Date.parse(item.granted_at) > Date.parse(denial.time));
+    waits.some((item) => serves(item, denial)) ||
+    holds.some((item) => serves(item, denial) && Date.parse(item.granted_at) > Date.parse(denial.time));
   const latest = [...Map.groupBy(own(known.denied), nameOf).values()].map(([item]) => item);
   const denied = latest.filter((item) => !served(item)).sort((a, b) => b.time.localeCompare(a.time));
   const who = html`<b>${name}</b>`;
@@ -106,11 +107,12 @@ const REUSED = {
 function useCheck(request, enabled = true) {
   const { feature, count } = requested(request);
   const { user, host, app, project, display } = request.client;
-  const given = { count, version: request.version, options: request.options?.join("\n"), user, host, app, project, display };
+  const { version, booking, options = [], alternatives = [] } = request;
+  const given = { count, version, booking, options: options.join("\n"), alternatives: alternatives.join("\n"), user, host, app, project, display, sites: pool.value.sites > 0 };
   const query = new URLSearchParams(Object.entries(given).filter(([, value]) => value));
   return useResource(
     enabled && `v1/features/${encodeURIComponent(feature)}/check?${query}`,
-    (event) => isAbout(event, feature) || featuresPayingFor(feature).includes(event.feature) || event.kind === "administration",
+    (event) => [feature, ...alternatives].some((name) => isAbout(event, name)) || featuresPayingFor(feature).includes(event.feature) || event.kind === "administration",
   );
 }
 
@@ -122,8 +124,8 @@ function WaitingHint({ request }) {
 
 /** Show whether a request would be granted now. The reason is omitted if it equals `before`. */
 function AvailabilityCheck({ request, before }) {
-  const { feature, count } = requested(request);
   const resource = useCheck(request);
+  const { feature, count } = resource.result ?? requested(request);
   const { granted, reason, detail, summary, cause, help, place, ahead, reuses, paid, warning, say = "" } = resource.result ?? {};
   if (!resource.result || resource.error) {
     return html`<${LoadStatus} resource=${{ error: resource.error }} what="the current availability" /> <${ContactHint} feature=${feature} />`;
@@ -131,7 +133,7 @@ function AvailabilityCheck({ request, before }) {
   if (granted && warning)
     return html`<p class="now">A seat is free, but some applications cannot verify its license. <${ContactHint} feature=${feature} /></p>`;
   if (granted && canGrant.value)
-    return html`<p class="now">${REUSED[reuses] ?? "A seat is free now"}${paid && `, for ${formatUnits(paid)}`}. You can start the application.</p>`;
+    return html`<p class="now">${REUSED[reuses] ?? `A seat ${request.alternatives ? `of ${feature} ` : ""}is free now`}${paid && `, for ${formatUnits(paid)}`}. You can start the application.</p>`;
   const denial = detail ? { summary, text: detail, product: paid && { feature } } : { summary: "no seats are being granted" };
   const why = reasonOf(denial);
   const full = reason === "no_seats";
@@ -164,9 +166,9 @@ function ContactHint({ feature, request, check }) {
 }
 
 /** For a request that needs particular seats, name only the holders whose seats would help. */
-function suggestHolders(feature, request, { holders, sites }) {
+function suggestHolders(feature, request, { holders }) {
   const remember = () => setLikelyRequester(request.client.user);
-  if (!needsSuffix(request) || !holders || (sites && !holders.length)) {
+  if (!needsSuffix(request) || !holders) {
     return html`<a href=${viewUrl({ feature })} data-part=".holders" onClick=${remember}>a colleague who has a seat${needsSuffix(request)}</a>`;
   }
   const ask = (item) => {

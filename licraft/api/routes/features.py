@@ -1,5 +1,7 @@
 """Routes that show features and change how their seats are allocated to servers."""
 
+from collections.abc import Mapping
+from dataclasses import replace
 from typing import Annotated, Any
 
 from msgspec import Meta
@@ -10,8 +12,11 @@ from licraft.api.routes.common import (
     FEATURE,
     INDEX,
     NOT_COMMITTED,
+    SITES,
     UNAVAILABLE,
     Number,
+    includes_sites,
+    is_guest,
     wrap_with_log_index_wait,
     wrap_with_site_refresh,
 )
@@ -25,8 +30,10 @@ from licraft.schema.features import (
     FeatureList,
     FeatureView,
 )
-from licraft.schema.fields import ShortText
+from licraft.schema.fields import JobName, ShortText
 from licraft.schema.policies import RuleList
+from licraft.schema.problems import Problem
+from licraft.server.license_server import LicenseServer
 
 _Options = Annotated[str, Meta(max_length=2600)]
 _Seats = Annotated[str, Meta(pattern=r"^[1-9][0-9]{0,5}$(?!\n)")]
@@ -35,6 +42,19 @@ _ALLOCATION_ERRORS = {
     409: (DenialCode.EXCEEDS_ENTITLEMENT, DenialCode.INVALID_REQUEST),
     **NOT_COMMITTED,
 }
+_ALTERNATIVES = Parameter(
+    "alternatives", "query", _Options, "Further features, one per line", "cam", is_argument=False
+)
+
+
+async def _check(server: LicenseServer, _: None, given: Mapping[str, str]) -> Check | Problem:
+    names = "version user host project app display id options booking alternatives"
+    texts = (given.get(name, "") for name in names.split())
+    check: Check | Problem = await server.check(given["name"], int(given.get("count", "1")), *texts)
+    if isinstance(check, Check) and check.reason == "no_seats" and includes_sites(server, given):
+        needs = given.get("version"), given.get("options", "").splitlines()
+        await server.admin.company.add_holders(check, *needs, is_guest=is_guest())
+    return check
 
 
 ROUTES: tuple[Route, ...] = (
@@ -111,19 +131,7 @@ ROUTES: tuple[Route, ...] = (
         path="/v1/features/{name}/check",
         access=AccessLevel.ANY,
         summary="Dry-run a checkout: whether it would succeed, and if not, why and what to do",
-        handler=wrap_with_site_refresh(
-            lambda server, _, parameters: server.check(
-                parameters["name"],
-                int(parameters.get("count", "1")),
-                parameters.get("version", ""),
-                parameters.get("user", ""),
-                parameters.get("host", ""),
-                *(
-                    parameters.get(name, "")
-                    for name in ("project", "app", "display", "id", "options")
-                ),
-            )
-        ),
+        handler=wrap_with_site_refresh(_check),
         responses={200: Check},
         problems=UNAVAILABLE,
         parameters=(
@@ -143,6 +151,9 @@ ROUTES: tuple[Route, ...] = (
                 "Required license options, one per line",
                 "edition=pro",
             ),
+            Parameter("booking", "query", JobName, "The client's job", "4711", is_argument=False),
+            _ALTERNATIVES,
+            replace(SITES, is_argument=False),
         ),
     ),
     RouteWithBody(

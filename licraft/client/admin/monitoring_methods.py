@@ -10,6 +10,7 @@ from collections.abc import (
     Mapping,
 )
 from contextlib import suppress
+from functools import partial
 
 from licraft.client.admin.base import (
     AsyncMethodsBase,
@@ -66,6 +67,9 @@ class AsyncMonitoringMethods(AsyncMethodsBase):
         host: str | None = None,
         display: str | None = None,
         options: Mapping[str, str] | None = None,
+        *,
+        booking: str | None = None,
+        sites: bool = False,
     ) -> Check:
         """Test whether the pool would grant a checkout now, without checking out a seat.
 
@@ -73,12 +77,16 @@ class AsyncMonitoringMethods(AsyncMethodsBase):
         `user` and `host` default to this client's values. `display` defaults to this client's value
         only if `host` is this machine.
 
+        `booking` names a job whose booked seats would be used. With `sites`, a parent pool includes
+        the holders at its sites. Servers before 2.0 ignore both.
+
         The result's `granted` says whether it would succeed.
         """
         info = self.info
         if display is None and host in (None, info.host):
             display = info.display or None
-        path = with_query(
+        build = partial(
+            with_query,
             build_path("features", feature, "check"),
             count=str(count),
             version=version,
@@ -90,7 +98,13 @@ class AsyncMonitoringMethods(AsyncMethodsBase):
             display=display or None,
             id=self._explicit_client_id,
         )
-        return await self._send_request("GET", path, Check)
+        path = build(booking=booking or None, sites="true" if sites else None)
+        try:
+            return await self._send_request("GET", path, Check)
+        except ClientError as error:
+            if "unknown query parameter" not in str(error):
+                raise
+            return await self._send_request("GET", build(), Check)
 
     async def denials(self, feature: str | None = None, user: str | None = None) -> list[PoolEvent]:
         """List the checkout requests that the pool recently denied, newest first.

@@ -11,7 +11,10 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from licraft.core.command_outcomes import DenialCode
+from licraft.core.licenses.editions import SERVER_OPTIONS
 from licraft.core.log.commands import RecordRevocation
+from licraft.core.product_version import covers_version
+from licraft.schema.checkout_dry_run import Check
 from licraft.schema.checkouts import AuthorizationList
 from licraft.schema.problems import SITE_UNREACHED, Problem
 from licraft.schema.queue import QueueList
@@ -19,6 +22,7 @@ from licraft.schema.release_requests import Ask, AskList, AskRequest
 from licraft.schema.unreached_sites import BUSY, NO_RESPONSE, UnreachedSite
 from licraft.server.admin.changes.change_handlers import AdminChangeHandlers
 from licraft.server.admin.changes.release_requests import ReleaseRequests
+from licraft.server.admin.queue.dry_run import MAX_HOLDERS
 from licraft.server.admin.queue.pool_queue import DEFAULT_LIMIT, PoolQueue
 from licraft.server.admin.views import company_lists
 from licraft.server.admin.views.company_lists import SITE_SEPARATOR
@@ -52,6 +56,7 @@ _MIN_CALLS = 3
 """A request counts as at least this many calls, which protects a few sites from many callers."""
 _BURST_S = 20.0
 _MAX_TEXT_CHARS = 400
+_MAX_SITE_HOLDERS = 1000
 
 
 @dataclass(slots=True)
@@ -113,6 +118,27 @@ class CompanyHandlers:
             )
         merged = company_lists.merge_checkouts(parts, query.limit, query.from_s)
         return replace(merged, unreached=sites.unreached)
+
+    async def add_holders(
+        self, check: Check, version: str | None, options: list[str], *, is_guest: bool
+    ) -> None:
+        """Add the holders at sites whose seats fit the request of a dry run that found too few."""
+        feature = (check.paid or check).feature
+        query = ListHolders(feature, limit=_MAX_SITE_HOLDERS)
+        label = company_lists.label_checkouts
+        sites = await self._query(self._list_sites(), query, AuthorizationList, label, is_guest)
+        found = [row for part in sites.found.values() for row in part.authorizations]
+        if not check.paid:
+            wanted = {each for each in options if each.partition("=")[0] not in SERVER_OPTIONS}
+            seats = self.views.get_feature(feature)
+            if not isinstance(seats, Problem) and (editions := seats.by_options):
+                wanted -= set(editions[0].options).intersection(*(e.options for e in editions))
+            found = [h for h in found if h.options is UNSET or wanted.issubset(h.options)]
+            # A site can also run older versions on the seats that it has leased for a newer one.
+            newer = [h for h in found if covers_version(h.version or None, version or None)]
+            found = newer if newer or check.holders else found
+        check.holders = sorted(check.holders + found, key=attrgetter("granted_at"))[:MAX_HOLDERS]
+        check.unreached = [] if is_guest else sites.unreached  # A guest may not see their names.
 
     async def list_waiting(
         self, feature: str = "", limit: int = DEFAULT_LIMIT, *, is_guest: bool = False

@@ -387,7 +387,8 @@ class CheckoutHandler:
             holders = (
                 await self.name_holders(acquired.request, problem) if self.name_holders else ""
             )
-            return self._deny(acquired.request, problem, acquired.demand_s, holders)
+            denied = _name_alternatives(acquired.request, choices)
+            return self._deny(denied, problem, acquired.demand_s, holders)
         checkouts = acquired.checkouts
         status = 200 if all(each.kind is GrantKind.ALREADY_GRANTED for each in checkouts) else 201
         return status, await self._responder.respond_to_all(checkouts, asked)
@@ -446,3 +447,13 @@ class CheckoutHandler:
         if contact and problem.status in (403, 404, 409):
             problem = msgspec.structs.replace(problem, detail=f"{problem.detail}; ask: {contact}")
         return problem.status, problem
+
+
+def _name_alternatives(denied: SeatRequest, choices: Choices) -> SeatRequest:
+    """Return one way to serve a request, with the other features that the client would accept."""
+    own = denied.client_request
+    names = dict.fromkeys(each.client_request.feature for ways in choices for each in ways)
+    if len(choices) != 1 or len(names) == 1:
+        return denied
+    whole = msgspec.structs.replace(own, alternatives=[n for n in names if n != own.feature])
+    return msgspec.structs.replace(denied, client_request=whole)

@@ -356,6 +356,8 @@ class DenialTracker:
             requesters=requesters,
             summary=(problem.summary or "") if is_single else "",
             options=(request.options or None) if is_single else None,
+            alternatives=(request.alternatives or None) if is_single else None,
+            booking=(request.booking or "") if is_single else "",
             **_describe_seats(request, refusal.paid),
             **attribution,
         )

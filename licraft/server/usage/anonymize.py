@@ -53,6 +53,7 @@ class EventAnonymizer:
             text=text,
             help="",
             summary="",
+            booking="",
             change=None,
             client=ClientInfo(id=client.id) if client is not None and client.id else None,
             asker=asker if asker in self._denied else "",

@@ -150,3 +150,30 @@ async def test_free_seats_of_one_edition_are_not_held_for_the_queue_of_another()
             check = (await ann.send(f"GET /v1/features/ed/check?{query}")).body
             assert (check["place"], check["help"][:17]) == (0, "a smaller request"), check
         await waiting
+
+
+async def test_a_denial_has_what_a_dry_run_needs_to_agree_with_the_next_checkout():
+    async with InProcessPool(3) as pool:
+        ann, _ = await prepare(pool)
+        await pool.server("gamma").book(BookingRequest("job", {"sim": 1}, 600.0, client=CLIENT))
+        requests = {
+            "dan": ("sim", {"booking": "job"}, "&booking=job"),
+            "eve": ("ed", {"alternatives": ["cad"], "count": 5}, "&alternatives=cad&count=5"),
+        }
+        seats = [await take(pool, "dan", "sim", booking="job"), await take(pool, "ida", count=9)]
+        for user, (feature, more, _) in requests.items():
+            await take(pool, user, feature, "ws2", **more)
+        await pool.advance(10.0)
+        eve, dan = sorted(
+            (await ann.send("GET /v1/denials")).body["events"], key=lambda e: e["count"]
+        )[::-1]
+        assert (dan["booking"], {eve["feature"], *eve["alternatives"]}) == ("job", {"ed", "cad"})
+        for expected in [False, False], ["sim", "cad"]:
+            checks = [
+                (await ann.send(f"GET /v1/features/{feature}/check?user={user}{query}")).body
+                for user, (feature, _, query) in requests.items()
+            ]
+            assert [each["granted"] and each["feature"] for each in checks] == expected, checks
+            for each in seats:
+                await ann.send(f"DELETE /v1/authorizations/{each.id}")
+            await pool.advance(3.0)

@@ -1,6 +1,7 @@
 """Dry runs and seat counts include the seats that a checkout would get from another pool."""
 
 import pytest
+from support.virtual.api_administrator import Administrator
 from support.virtual.named_users import install, sign
 from support.virtual.sites import LEASE_S, Company, ask
 
@@ -139,3 +140,13 @@ async def test_restoring_the_settings_brings_back_a_sites_limits():
         done = await company.admin.settings_restorer.apply_settings(saved)
         assert done.changes == ["site lyon, limits for cad: none (was: floor 2)"]
         assert company.admin.site_views.get_site("lyon").limits == {}
+
+
+async def test_a_parent_suggests_the_holders_at_sites_on_request():
+    async with Company() as company:
+        site = await company.add_site()
+        held = await ask(site, 10)
+        ann = Administrator(company.parent, "alpha", "ann")
+        for query, expected in ("", []), ("&sites=true", [f"{held.id}~lyon"]):
+            found = (await ann.send(f"GET /v1/features/cad/check?user=bob{query}")).body
+            assert [each["id"] for each in found["holders"]] == expected

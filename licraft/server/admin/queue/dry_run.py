@@ -28,7 +28,7 @@ from licraft.schema.checkouts import (
     ClientInfo,
     FeatureCount,
 )
-from licraft.schema.fields import MAX_COUNT
+from licraft.schema.fields import MAX_ALTERNATIVES, MAX_COUNT
 from licraft.schema.problems import PRODUCT_CAP, SEATS_MOVING, Problem
 from licraft.server.admin.queue.pool_queue import PoolQueue
 from licraft.server.admin.views.denial_holders import DenialHolders
@@ -95,11 +95,13 @@ class CheckoutDryRun:
         display: str = "",
         id: str = "",
         options: str = "",
+        booking: str = "",
+        alternatives: str = "",
     ) -> Check | Problem:
         """Report whether `user` on `host` would be granted `count` seats now.
 
         A server that currently cannot grant seats also rejects the dry run, so that the client
-        tries another server.
+        tries another server. With `alternatives`, the result is that of the best feature.
         """
         if (refusal := self._responses.check_can_grant()) is not None:
             return refusal
@@ -107,6 +109,17 @@ class CheckoutDryRun:
         request = CheckoutRequest(feature, count, version=version or None, client=client)
         if options:
             request.options = options.split("\n")
+        request.booking = booking or UNSET
+        checks = []
+        for name in dict.fromkeys([feature, *alternatives.splitlines()][: MAX_ALTERNATIVES + 1]):
+            check = await self._check_feature(replace(request, feature=name), client)
+            if isinstance(check, Problem) or check.granted:
+                return check
+            checks.append(check)
+        return min(checks, key=_rank_outcome)
+
+    async def _check_feature(self, request: CheckoutRequest, client: ClientInfo) -> Check | Problem:
+        feature = request.feature
         alternatives = self._admission.pricing.list_alternatives(request)
         claim_cache = self._quota_claimer.claim_cache
         check = await self._simulate(request, alternatives, client)
@@ -129,7 +142,7 @@ class CheckoutDryRun:
                 check.leasable = self._other_pools.most_leasable(counted)
             if counts := self._views.count_named_users(counted):
                 state = self._context.state
-                listed = state.named_users[counted].users.get(user_key(user, state.version))
+                listed = state.named_users[counted].users.get(user_key(client.user, state.version))
                 check.named_users = counts
                 check.is_assigned = listed is not None and listed.is_active
         return check
