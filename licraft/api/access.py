@@ -31,6 +31,11 @@ _RECHECK_S = 30.0
 """Timers follow the monotonic clock, so a long one would miss a step of the wall clock."""
 _ANYBODY = Caller(ADMINISTERS)
 """Every caller of a pool that has no tokens."""
+NAMES_HIDDEN = Problem(
+    403,
+    DenialCode.NOT_AUTHORIZED,
+    "this pool shows no user or host names to the client token: use a personal token",
+)
 
 
 class AccessLevel(Enum):
@@ -175,10 +180,7 @@ class AccessControl:
         """Return None if a result of `authenticate` is in the audience, or else the error."""
         if isinstance(caller, Problem):
             return caller
-        is_admitted = caller.role in audience.roles and (
-            caller.sees_names or not audience.needs_names
-        )
-        if is_admitted and (caller.role != GUEST or self._settings.public):
+        if audience.admits(caller) and (caller.role != GUEST or self._settings.public):
             return None
         if caller.role == GUEST:
             return _build_not_authorized_error(
@@ -187,6 +189,8 @@ class AccessControl:
                 "instead of a server address, or set LICRAFT_TOKEN "
                 "(HTTP: 'Authorization: Bearer TOKEN')",
             )
+        if caller.role in audience.roles and not caller.sees_names:
+            return NAMES_HIDDEN
         if caller.role == READS:
             return _build_not_authorized_error(403, f"the token of {caller.name} is read-only")
         if caller.role == HELPDESK:

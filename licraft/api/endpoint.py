@@ -13,7 +13,6 @@ from typing import Any, Final
 from licraft.api.access import AccessControl, AccessLevel, describe_requester
 from licraft.api.concurrency_limit import ConcurrencyLimit
 from licraft.api.etags import wrap_with_etag
-from licraft.api.guests import guest_route_variants
 from licraft.api.http.decoding import (
     BodyDecoder,
     InvalidRequestError,
@@ -24,6 +23,7 @@ from licraft.api.http.decoding import (
 )
 from licraft.api.http.encoding import build_problem_response, build_response
 from licraft.api.http.response import Response
+from licraft.api.redaction import build_redacted_variants
 from licraft.api.roles import CURRENT_CALLER, Caller
 from licraft.api.route_declaration import Route, RouteHandler
 from licraft.core.command_outcomes import DenialCode
@@ -56,7 +56,9 @@ class Endpoint:
         )
         self._success_status = next(iter(route.responses))
         self._decode = _make_body_decoder(route.request)
-        forms = () if route.restricted_to else guest_route_variants(replace(route, has_etag=False))
+        forms = (
+            () if route.restricted_to else build_redacted_variants(replace(route, has_etag=False))
+        )
         self._variants: list[Endpoint] = [Endpoint(form, server, access) for form in forms]
         """Redacted variants for callers who may not use this one, the least redacted first."""
 

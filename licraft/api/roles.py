@@ -36,6 +36,18 @@ class Audience:
     roles: frozenset[str]
     needs_names: bool = False
     """Whether the route is only for those of them who may see user and host names."""
+    needs_history: bool = False
+    """Whether it is only for those who may see past use by name."""
+    admits_signed_in: bool = False
+    """Whether it is also for anyone, of any role, who has signed in at the identity provider."""
+
+    def admits(self, caller: Caller) -> bool:
+        """Return whether a caller belongs to this audience."""
+        return (
+            (caller.role in self.roles or (self.admits_signed_in and bool(caller.subject)))
+            and (caller.sees_names or not self.needs_names)
+            and (caller.sees_history or not self.needs_history)
+        )
 
 
 CURRENT_CALLER: ContextVar[Caller | Problem | None] = ContextVar("licraft_caller", default=None)

@@ -24,6 +24,15 @@ _ADMIN_ROUTES_FOR_HELPDESK = (
     *("add_named_user", "remove_named_user", "parse_user_list"),
 )
 """The helpdesk may also use the routes that both clients and readers may use."""
+_ROUTES_WITH_HISTORY = ("events", "denials", "failovers")
+_CLIENT_ROUTES_WITHOUT_NAMES = (
+    *("checkout", "checkout_all", "heartbeat", "checkin"),
+    *("take_offline", "renew_offline", "return_offline", "book", "change_booking"),
+    *("end_own_booking", "features", "feature", "feature_changes", "history", "transfers"),
+    *("license", "metrics"),
+)
+"""Every other route is closed to a client token that may see no names, or has a redacted variant.
+"""
 
 RouteHandler = Callable[[LicenseServer, Any, Mapping[str, str]], Any]
 """A function that handles a request, given the server, the decoded body and the parameters.
@@ -77,7 +86,7 @@ class Route:
     media_type: str = "application/json"
     """The media type of the response."""
     restricted_to: Audience | None = None
-    """The audience of a redacted variant of a route (see `guests`)."""
+    """The audience of a redacted variant of a route (see `redaction`)."""
     details: str = ""
     """What the summary and the types do not say, for the OpenAPI document and the manual."""
     has_etag: bool = False
@@ -94,7 +103,11 @@ class Route:
             roles.add(READS)
         if {CLIENT, READS} <= roles or self.name in _ADMIN_ROUTES_FOR_HELPDESK:
             roles.add(HELPDESK)
-        return Audience(frozenset(roles))
+        return Audience(
+            frozenset(roles),
+            needs_names=self.name not in _CLIENT_ROUTES_WITHOUT_NAMES,
+            needs_history=self.name in _ROUTES_WITH_HISTORY,
+        )
 
     @property
     def max_body_bytes(self) -> int:

@@ -9,7 +9,7 @@ The caller sends the requests, so both servers and CLI commands can use this mod
 
 from __future__ import annotations
 
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 
@@ -43,7 +43,7 @@ class CheckoutPager:
     def __init__(self, features: Sequence[FeatureView], feature: str | None = None) -> None:
         self._features = features
         self._queries = deque([PageQuery(feature, limit=PAGE_SIZE)])
-        self._checkouts: dict[str, dict[str, AuthorizationView]] = {}
+        self._checkouts: dict[str, dict[object, AuthorizationView]] = {}
         """Keyed by server and checkout ID, because each page repeats the end of the previous
         page.
         """
@@ -69,8 +69,12 @@ class CheckoutPager:
 
     def add_page(self, query: PageQuery, page: AuthorizationList) -> None:
         """Record the response to `query`, and queue further requests if the page was truncated."""
+        seen = Counter[object]()
         for each in page.authorizations:
-            self._checkouts.setdefault(each.server, {})[each.id] = each
+            # A caller who may see no names gets no IDs either, so look-alikes are numbered.
+            alike = each.id, each.server, each.feature, each.granted_at
+            seen[alike] += 1
+            self._checkouts.setdefault(each.server, {})[alike, seen[alike]] = each
         for server, time in page.as_of.items():
             if time is None or server not in self.as_of:
                 self.as_of[server] = time

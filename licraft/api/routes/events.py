@@ -1,49 +1,23 @@
 """Routes for the event stream, recent denials, failovers, transfers and the audit log."""
 
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import Mapping
 from typing import Annotated, Any
 
 from msgspec import Meta
-from msgspec.structs import replace
 
 from licraft.api.access import AccessLevel
 from licraft.api.route_declaration import Parameter, Route
-from licraft.api.routes.common import HOST_FILTER, Number, SmallLimit, filter_by_client, get_caller
+from licraft.api.routes.common import HOST_FILTER, Number, SmallLimit, filter_by_client
 from licraft.core.command_outcomes import DenialCode
 from licraft.schema.audit import AuditView
-from licraft.schema.events import EventKind, EventList, PoolEvent
+from licraft.schema.events import EventList, PoolEvent
 from licraft.schema.failovers import FailoverList, TransferList
 from licraft.schema.fields import Name
-from licraft.schema.problems import Problem
-from licraft.server.admin.views.event_subscriptions import SubscriberCategory
 from licraft.server.license_server import LicenseServer
-
-_REDACTED_TEXTS = {
-    EventKind.ADMINISTRATION: "an administrator made a change",
-    EventKind.DISTRIBUTION: "an administrator changed the distribution of seats",
-}
-"""Replacement texts. The events are still sent, because clients refresh their views on them."""
-
 
 _StreamPosition = Annotated[str, Meta(max_length=1024)]
 _EventKinds = Annotated[str, Meta(max_length=1024)]
 """Long enough for a list of every kind."""
-
-
-def _watch_events(
-    server: LicenseServer, _: None, parameters: Mapping[str, str]
-) -> AsyncIterator[bytes] | Problem:
-    """Subscribe the caller to the event stream, without audit details for a client token."""
-    if get_caller().sees_history:
-        return server.admin.subscriptions.subscribe(parameters)
-    return server.admin.subscriptions.subscribe(
-        parameters, _redact_audit_details, SubscriberCategory.CLIENTS
-    )
-
-
-def _redact_audit_details(event: PoolEvent) -> PoolEvent:
-    text = _REDACTED_TEXTS.get(event.kind)
-    return event if text is None else replace(event, text=text, change=None)
 
 
 def _list_denials(server: LicenseServer, _: None, parameters: Mapping[str, str]) -> EventList:
@@ -60,7 +34,8 @@ ROUTES: tuple[Route, ...] = (
         path="/v1/events",
         access=AccessLevel.ANY,
         summary="Stream the whole pool's events as server-sent events, each a `PoolEvent`",
-        handler=_watch_events,
+        details="Without the role `reads`, only the events after the request have names.",
+        handler=lambda server, _, parameters: server.admin.subscriptions.subscribe(parameters),
         responses={200: PoolEvent},
         problems={429: (DenialCode.OVERLOADED,)},
         parameters=(
@@ -86,6 +61,7 @@ ROUTES: tuple[Route, ...] = (
         path="/v1/denials",
         access=AccessLevel.ANY,
         summary="List the whole pool's recent denials with their reasons, newest first",
+        details="Without the role `reads`, only the denials of the last 15 minutes have names.",
         handler=_list_denials,
         responses={200: EventList},
         problems={},

@@ -186,8 +186,11 @@ def test_public_names_show_users_but_not_administrator_activity(busy):
         *("rules", "offline", "bookings", "asks", "ask", "named_users"),
     }
     assert found["queue"]["waiting"][0]["client"]["user"] == "secret-waiter"
-    events = json.dumps(past_events(busy))
-    assert ("secret-holder" in events, "secret-admin" in events) == (True, False)
+    for token in ("", busy.client):  # Of the past, they see only who has just been denied.
+        names = set(
+            re.findall(r"secret-(brief|holder|admin|denied)", str(past_events(busy, token)))
+        )
+        assert names == {"denied"}
     assert busy.ask("alpha", "GET", "/v1/pool", token="wrong").status == 401
     url, foreign = f"{busy.urls['alpha']}/v1/asks", {"sec-fetch-site": "cross-site"}
     assert httpx.post(url, json={}, headers=foreign, trust_env=False).status_code == 403

@@ -10,7 +10,7 @@ from support.virtual.failover_helpers import TTL_S, make_failover_pool, wait_unt
 from support.virtual.scenario_helpers import heartbeat_and_confirm, must_checkout
 from support.virtual.virtual_balancer import VirtualBalancer
 
-from licraft.api.guests import guest_route_variants
+from licraft.api.redaction import build_redacted_variants
 from licraft.api.routes import ROUTES
 from licraft.schema.checkouts import CheckoutRequest, ClientInfo
 from licraft.schema.events import EventKind
@@ -83,7 +83,7 @@ async def test_record_of_a_killed_leader(caplog):
             "; 2 of 4 checkouts moved, 1 was checked in, and 1 expired (ann on ws-ann)"
         )
         route = next(each for each in ROUTES if each.name == "failovers")
-        *_, nameless = guest_route_variants(route)
+        *_, nameless = build_redacted_variants(route)
         (shown,) = (await nameless.handler(pool.server("gamma"), None, {})).failovers
         assert "ann" not in repr(shown).replace("planned", "")
         for line in (

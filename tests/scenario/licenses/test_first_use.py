@@ -5,7 +5,7 @@ from types import SimpleNamespace
 import pytest
 from support.virtual.older_data import write_state_version
 
-from licraft.api.guests import _anonymize_dry_run, _redact_pool_view
+from licraft.api.redaction import _anonymize_dry_run, _redact_pool_view
 from licraft.core import state_version
 from licraft.licensing.codes import make_code, read_code
 from licraft.licensing.keys import generate

@@ -4,8 +4,8 @@ from datetime import datetime
 
 from msgspec import UNSET
 
-from licraft.api.guests import _redact_pool_view
 from licraft.api.metrics.server_metrics import render_metrics
+from licraft.api.redaction import _redact_pool_view
 from licraft.core.pool.state import PoolState
 from licraft.schema.pool import PoolSettings
 from licraft.server.consensus.admin_identity import REQUESTER, AdminRequester

@@ -8,7 +8,7 @@ from support.virtual.named_users import install, remove, request_for, sign
 from licraft.alerts.alerts import make_alert
 from licraft.alerts.codes import CODES
 from licraft.alerts.verdict import SUMMARIES, judge_health
-from licraft.api.guests import guest_route_variants
+from licraft.api.redaction import build_redacted_variants
 from licraft.api.routes import ROUTES
 from licraft.api.routes.pool import get_pool_status
 from licraft.cli.common.views.pool_summary import format_pool_summary
@@ -40,7 +40,7 @@ def test_the_order_of_the_alerts_does_not_matter():
     ],
 )
 async def test_a_verdict_reveals_only_what_the_caller_may_see(alert, for_clients, for_guests):
-    (guests,) = guest_route_variants(next(route for route in ROUTES if route.name == "pool"))
+    (guests,) = build_redacted_variants(next(route for route in ROUTES if route.name == "pool"))
     async with InProcessPool(1) as pool:
         await pool.install({"cad": 3})
         server = pool.server("alpha")

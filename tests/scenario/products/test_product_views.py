@@ -10,7 +10,7 @@ import msgspec
 import pytest
 from support.virtual.scenario_helpers import heartbeat_and_confirm
 
-from licraft.api.guests import guest_route_variants
+from licraft.api.redaction import build_redacted_variants
 from licraft.api.routes import ROUTES
 from licraft.policies.policy import read_policy
 from licraft.policies.preview import preview_policy
@@ -364,7 +364,7 @@ async def test_guests_see_products_but_no_names(route):
         await take(pool, "alpha", "ann", "sim")
         assert "ann" in (await ask(pool, "alpha", "bob", "sim")).detail
         await pool.advance(5.0)
-        *_, nameless = guest_route_variants(next(each for each in ROUTES if each.name == route))
+        *_, nameless = build_redacted_variants(next(each for each in ROUTES if each.name == route))
         found = await resolve(nameless.handler(pool.server("alpha"), None, {"name": "sim"}))
         text = msgspec.json.encode(found).decode()
         assert '"sim"' in text

@@ -4,8 +4,7 @@ import asyncio
 
 import msgspec
 
-from licraft.api.guests import _anonymize_dry_run, _anonymize_event
-from licraft.api.routes.events import _redact_audit_details
+from licraft.api.redaction import _anonymize_dry_run, _anonymize_event, _redact_audit_details
 from licraft.licensing.codes import make_code
 from licraft.licensing.keys import generate
 from licraft.schema.checkouts import CheckoutRequest, ClientInfo

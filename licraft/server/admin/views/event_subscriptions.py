@@ -53,19 +53,28 @@ class EventFilter:
     user: str
     server: str
     redact: EventRedactor
+    redact_past: EventRedactor
+    """Applies in addition to the events up to number `past_count`."""
+    past_count: int
+
+    def _redact(self, stored_event: StoredEvent) -> PoolEvent | None:
+        event = self.redact(stored_event.event)
+        return (
+            self.redact_past(event) if event and stored_event.number <= self.past_count else event
+        )
 
     def encode_event(self, stored_event: StoredEvent) -> bytes:
         """Encode a matching event as JSON, redacted for this subscriber."""
-        event = self.redact(stored_event.event)
+        event = self._redact(stored_event)
         return stored_event.line if event is stored_event.event else msgspec.json.encode(event)
 
-    def matches(self, whole: PoolEvent) -> bool:
+    def matches(self, stored_event: StoredEvent) -> bool:
         """Return whether the subscriber should receive an event.
 
         A `missed` event, which reports that events were dropped, bypasses the subscriber's filters.
         The subscriber must still have permission to see it.
         """
-        event = self.redact(whole)
+        event = self._redact(stored_event)
         if event is None:
             return False
         return event.kind is EventKind.MISSED or (
@@ -95,10 +104,12 @@ class EventSubscriptions:
         parameters: Mapping[str, str],
         shown: EventRedactor = lambda event: event,
         audience: SubscriberCategory = SubscriberCategory.ADMINISTRATORS,
+        shown_of_past: EventRedactor = lambda event: event,
     ) -> AsyncIterator[bytes] | Problem:
         """Open a stream of the events that follow the request's `Last-Event-ID`.
 
-        If that header is missing, stream new events.
+        If that header is missing, stream new events. `shown_of_past` further redacts the events
+        from before this call.
         """
         if self._watchers[audience] >= MAX_SUBSCRIBERS:
             detail = (
@@ -116,6 +127,8 @@ class EventSubscriptions:
             parameters.get("user", ""),
             parameters.get("server", ""),
             shown,
+            shown_of_past,
+            self._events.count,
         )
         last = parameters.get("Last-Event-ID", "")
         try:
@@ -141,7 +154,7 @@ class EventSubscriptions:
         newest_first = reversed(list(self._events.events_after(0)))
         if last:
             return next((stored.number for stored in newest_first if stored.event.id == last), 0)
-        found = (stored.number for stored in newest_first if event_filter.matches(stored.event))
+        found = (stored.number for stored in newest_first if event_filter.matches(stored))
         return min(islice(found, latest), default=self._events.count + 1) - 1
 
     def _resume_id_line(self, position: int, cursor: StreamCursor) -> bytes:
@@ -187,9 +200,7 @@ class EventSubscriptions:
                 news = list(islice(self._events.events_after(position), _EVENTS_PER_POLL))
                 position = news[-1].number if news else position
                 told = [
-                    one
-                    for one in news
-                    if event_filter.matches(one.event) and not cursor.has_seen(one)
+                    one for one in news if event_filter.matches(one) and not cursor.has_seen(one)
                 ]
                 for one in told:
                     # The `id:` line follows the event, so a subscriber that has the ID also has the

@@ -1,4 +1,8 @@
-"""Redacted variants of the routes that guests (callers without a token) may use.
+"""Redacted variants of routes, for callers who may not see everything in their responses.
+
+There are three views. Readers and administrators get the routes themselves. The client token, the
+helpdesk and guests with names see who holds or waits for seats now, but not who did. Other guests
+see no names at all, and neither does the client token if the pool says so.
 
 Guests are only ever served by the variants defined here, so a new route is closed to guests until
 it is added to these lists. An anonymized response is rebuilt from only those fields that identify
@@ -15,12 +19,14 @@ from msgspec import UnsetType
 
 from licraft.alerts.alerts import needs_attention
 from licraft.alerts.verdict import judge_pool
+from licraft.api.access import NAMES_HIDDEN
 from licraft.api.roles import Audience
 from licraft.api.route_declaration import Route, RouteHandler
 from licraft.api.routes.checkouts import list_checkouts
+from licraft.api.routes.common import filter_by_client, is_guest
 from licraft.api.routes.queue import list_waiting
 from licraft.core.command_outcomes import DenialCode
-from licraft.schema.administrators import GUEST
+from licraft.schema.administrators import CLIENT, GUEST, HELPDESK
 from licraft.schema.checkout_dry_run import Check
 from licraft.schema.checkouts import AuthorizationList, AuthorizationView, ClientInfo
 from licraft.schema.events import BOOKING_PREFIX, LINGERING, EventKind, EventList, PoolEvent
@@ -34,19 +40,46 @@ from licraft.server.admin.views.event_subscriptions import EventRedactor, Subscr
 from licraft.server.health.failover_records import add_text, remove_names
 from licraft.server.license_server import LicenseServer
 from licraft.server.usage.anonymize import KINDS_WITH_SAFE_TEXT
+from licraft.util.clock import format_timestamp
 
 _GUESTS = Audience(frozenset([GUEST]))
 _GUESTS_WITH_NAMES = replace(_GUESTS, needs_names=True)
+_PRESENT_ONLY = Audience(frozenset([GUEST, CLIENT, HELPDESK]), needs_names=True)
+_NAMELESS = Audience(frozenset([GUEST, CLIENT, HELPDESK]))
 _UNREDACTED_ROUTES = ("features", "feature", "feature_changes", "history", "transfers")
 _ROUTES_WITH_NAMES = (
-    *("list_authorizations", "queue", "denials", "check", "rules"),
-    *("offline", "bookings", "asks", "ask", "named_users", "failovers"),
+    *("list_authorizations", "queue", "check", "rules"),
+    *("offline", "bookings", "asks", "ask", "named_users"),
 )
+_RECENT_DENIALS_S = 15 * 60
+"""How long a denial keeps its names for everyone, so that its user can look up the reason."""
 _ANONYMOUS_PARAMETERS = {
     *("name", "feature", "server", "count", "version", "limit", "index"),
     *("kind", "last", "Last-Event-ID", "sites"),
 }
 """Any other parameter would let a guest find out whether a particular person holds seats."""
+_CLIENT_PARAMETERS = {
+    "list_authorizations": {"from", "silent"},
+    "queue": {"id"},  # A waiting application knows only its own ID.
+    "check": {
+        "user",
+        "host",
+        "project",
+        "app",
+        "display",
+        "id",
+        "options",
+        "booking",
+        "alternatives",
+    },
+}
+"""What the client token may also ask for when it sees no names. A dry run takes the same
+names as a checkout."""
+_REDACTED_TEXTS = {
+    EventKind.ADMINISTRATION: "an administrator made a change",
+    EventKind.DISTRIBUTION: "an administrator changed the distribution of seats",
+}
+"""Replacement texts. The events are still sent, because clients refresh their views on them."""
 _SEAT_EVENT_KINDS = {
     *(EventKind.GRANTED, EventKind.RETURNED, EventKind.EXPIRED, EventKind.REVOKED),
     *(EventKind.WAITING, EventKind.REFUSED, EventKind.DENIED, EventKind.OFFLINE),
@@ -59,24 +92,17 @@ _NAME_FILTER_PROBLEM = Problem(
 )
 
 
-def guest_route_variants(route: Route) -> Iterator[Route]:
-    """Yield the variants of a route that guests may use, the least redacted first."""
+def build_redacted_variants(route: Route) -> Iterator[Route]:
+    """Yield the variants of a route for callers who may not use it, the least redacted first."""
     if route.name in _UNREDACTED_ROUTES:
         yield replace(route, restricted_to=_GUESTS)
     if route.name in _ROUTES_WITH_NAMES:
         yield replace(route, restricted_to=_GUESTS_WITH_NAMES)
-    if route.name == "events":
-        yield replace(
-            route,
-            handler=_event_stream_handler(_filter_public_event),
-            restricted_to=_GUESTS_WITH_NAMES,
-        )
+    if present := {"events": _watch_present, "denials": _list_recent_denials}.get(route.name):
+        yield replace(route, handler=present, restricted_to=_PRESENT_ONLY)
     if (nameless := _anonymized_handler(route)) is not None:
-        yield replace(
-            route,
-            handler=_forbid_filtering_by_name(nameless),
-            restricted_to=_GUESTS,
-        )
+        handler = _forbid_filtering_by_name(nameless, _CLIENT_PARAMETERS.get(route.name, set()))
+        yield replace(route, handler=handler, restricted_to=_NAMELESS)
 
 
 def _anonymized_handler(route: Route) -> RouteHandler | None:
@@ -85,11 +111,11 @@ def _anonymized_handler(route: Route) -> RouteHandler | None:
     Return None if the route has no such variant.
     """
     if route.name == "events":
-        return _event_stream_handler(_anonymize_event)
+        return lambda server, _, given: _subscribe(server, given, _anonymize_event)
     if route.name == "list_authorizations":
-        return _wrap_handler_with_redaction(_list_checkouts_for_guest, _anonymize_checkouts)
+        return _wrap_handler_with_redaction(_list_checkouts, _anonymize_checkouts)
     if route.name == "queue":
-        return _wrap_handler_with_redaction(_list_queue_for_guest, _anonymize_queue)
+        return _wrap_handler_with_redaction(_list_queue, _anonymize_queue)
     changes: dict[str, Callable[[Any], Any]] = {
         "pool": _redact_pool_view,
         "failovers": _anonymize_failovers,
@@ -103,19 +129,40 @@ def _anonymized_handler(route: Route) -> RouteHandler | None:
     )
 
 
-def _event_stream_handler(redact: EventRedactor) -> RouteHandler:
-    return lambda server, _, given: server.admin.subscriptions.subscribe(
-        given, redact, SubscriberCategory.GUESTS
-    )
+def _subscribe(server: LicenseServer, params: Mapping[str, str], redact: EventRedactor) -> Any:
+    category = SubscriberCategory.GUESTS if is_guest() else SubscriberCategory.CLIENTS
+    return server.admin.subscriptions.subscribe(params, redact, category, _hide_past(server))
 
 
-def _forbid_filtering_by_name(handler: RouteHandler) -> RouteHandler:
+def _watch_present(server: LicenseServer, _: None, params: Mapping[str, str]) -> Any:
+    return _subscribe(server, params, _filter_public_event if is_guest() else _redact_audit_details)
+
+
+def _list_recent_denials(server: LicenseServer, _: None, params: Mapping[str, str]) -> EventList:
+    found = server.activity.denials.list_recent(params.get("feature", ""), "").events
+    # The filter comes last, or its matches would show whose the older denials are.
+    return EventList(list(filter_by_client(filter(None, map(_hide_past(server), found)), params)))
+
+
+def _hide_past(server: LicenseServer) -> EventRedactor:
+    """Return a function that removes the names from a past event, except from a recent denial."""
+    since = format_timestamp(server.clock.wall() - _RECENT_DENIALS_S)
+
+    def redact(event: PoolEvent) -> PoolEvent | None:
+        is_recent_denial = event.kind is EventKind.DENIED and event.time >= since
+        is_redacted = event.text == _REDACTED_TEXTS.get(event.kind)
+        return event if is_recent_denial or is_redacted else _anonymize_event(event)
+
+    return redact
+
+
+def _forbid_filtering_by_name(handler: RouteHandler, for_clients: set[str]) -> RouteHandler:
     def handle(server: LicenseServer, body: Any, params: Mapping[str, str]) -> Any:
-        return (
-            handler(server, body, params)
-            if params.keys() <= _ANONYMOUS_PARAMETERS
-            else _NAME_FILTER_PROBLEM
-        )
+        if not (others := params.keys() - _ANONYMOUS_PARAMETERS):
+            return handler(server, body, params)
+        if is_guest():
+            return _NAME_FILTER_PROBLEM
+        return handler(server, body, params) if others <= for_clients else NAMES_HIDDEN
 
     return handle
 
@@ -152,13 +199,13 @@ def _redact_pool_view(pool: PoolView) -> PoolView:
     )
 
 
-def _list_checkouts_for_guest(
-    server: LicenseServer, _: None, params: Mapping[str, str]
-) -> Awaitable[Any]:
-    limit = min(int(params.get("limit", _MAX_CHECKOUTS)), _MAX_CHECKOUTS)
+def _list_checkouts(server: LicenseServer, _: None, params: Mapping[str, str]) -> Awaitable[Any]:
+    if is_guest():
+        limit = min(int(params.get("limit", _MAX_CHECKOUTS)), _MAX_CHECKOUTS)
+        params = {**params, "limit": str(limit)}
     # With sites, the `server` filter would reveal which names are those of sites.
     sites = {"sites": "false"} if "server" in params else {}
-    return list_checkouts(server, {**params, **sites, "limit": str(limit)})
+    return list_checkouts(server, {**params, **sites})
 
 
 def _hide_site(server: str) -> str:
@@ -188,7 +235,9 @@ def _anonymize_checkouts(listing: AuthorizationList) -> AuthorizationList:
     ]
     as_of = {name: time for name, time in listing.as_of.items() if _hide_site(name)}
     unreached = _hide_unreached(listing.unreached)
-    return AuthorizationList(holders, listing.truncated, as_of, listing.total, unreached=unreached)
+    return msgspec.structs.replace(
+        listing, authorizations=holders, as_of=as_of, unreached=unreached
+    )
 
 
 def _redact_checkout_id(checkout: str) -> str:
@@ -200,11 +249,9 @@ def _redact_checkout_id(checkout: str) -> str:
     return next(filter(checkout.startswith, (LINGERING, BOOKING_PREFIX)), "")
 
 
-def _list_queue_for_guest(
-    server: LicenseServer, _: None, params: Mapping[str, str]
-) -> Awaitable[Any]:
+def _list_queue(server: LicenseServer, _: None, params: Mapping[str, str]) -> Awaitable[Any]:
     limit = min(int(params.get("limit", DEFAULT_LIMIT)), DEFAULT_LIMIT)
-    return list_waiting(server, {**params, "limit": str(limit)})
+    return list_waiting(server, {**params, "limit": str(limit)} if is_guest() else params)
 
 
 def _anonymize_queue(listing: QueueList) -> QueueList:
@@ -258,6 +305,11 @@ def _anonymize_dry_run(check: Check) -> Check:
         summary = "a rule of the pool refuses it"
     detail = f"{check.feature}: {summary}"
     return msgspec.structs.replace(check, detail=detail, summary=summary, holders=[], say="")
+
+
+def _redact_audit_details(event: PoolEvent) -> PoolEvent:
+    text = _REDACTED_TEXTS.get(event.kind)
+    return event if text is None else msgspec.structs.replace(event, text=text, change=None)
 
 
 def _filter_public_event(event: PoolEvent) -> PoolEvent | None:
