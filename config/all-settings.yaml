@@ -170,6 +170,21 @@ ldap:
   interval: 15m
   timeout: 10s
 
+# The OpenID Connect provider at which administrators sign in to the web UI (see
+# docs/administer/sign-in.rst). This requires HTTPS. Use the same section on all servers.
+oidc:
+  issuer: https://login.example.com/realms/acme
+  client_id: licraft
+  # The claim of the ID token that decides the role. Default: groups.
+  claim: groups
+  # Default: [openid, profile].
+  scopes: [openid, profile]
+  # The claim's values for each role. The first role that matches applies.
+  roles:
+    administers: [license-admins]
+    helpdesk: [service-desk]
+    reads: [auditors, engineering-leads]
+
 # `format` is json (one object per line) or text. The default is text on a terminal and json
 # otherwise. `level` is debug, info, warning or error.
 log:

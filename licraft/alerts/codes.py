@@ -310,6 +310,16 @@ CODES: dict[str, AlertType] = {
         description="`notify.mail.user` is set without a password file. Mail is sent without "
         "logging in. Set `notify.mail.password_file`.",
     ),
+    "oidc_provider_failing": AlertType(
+        "files",
+        "warning",
+        local=True,
+        admin_only=True,
+        messages=("company sign-in may not work",),
+        description="The server cannot fetch the keys of the :doc:`identity provider "
+        "</administer/sign-in>`, and retries every minute. The alert says why. Seats, access "
+        "tokens and the keys that it already has are not affected.",
+    ),
     "restart_refused": AlertType(
         "files",
         "warning",

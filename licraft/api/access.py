@@ -142,6 +142,9 @@ class AccessControl:
             caller = self._verifier(header.removeprefix(b"Bearer "))
         if caller is None:
             return self._reject_unknown_token(header)
+        if isinstance(caller, Problem) and caller.status == 403:
+            contact = self._settings.contact or "your license administrator"
+            return _build_not_authorized_error(403, f"{caller.detail}: contact {contact}")
         if isinstance(caller, Problem) or caller.expires_s is None:
             return caller
         if time.time() < caller.expires_s:

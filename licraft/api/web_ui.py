@@ -7,9 +7,11 @@ public HTTP API.
 
 import gzip
 import hashlib
+import html
+import json
 import re
 from collections.abc import Callable, Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass
 from functools import cache
 from pathlib import Path
 
@@ -22,6 +24,8 @@ _DIGEST_PLACEHOLDER = b"{digest}"
 """The placeholder in index.html for the digest of all files."""
 _MODULES_PLACEHOLDER = b"{modules}"
 """The placeholder for preload links. All scripts load up front, as the server may fail later."""
+_OIDC_LIBRARY = "vendor/oauth4webapi-"
+"""The one script that is not preloaded. The web UI imports it at startup if the pool needs it."""
 
 _MEDIA_TYPES = {
     ".html": b"text/html; charset=utf-8",
@@ -43,6 +47,17 @@ _COMMON_HEADERS = {
     "Cross-Origin-Resource-Policy": "same-origin",
     "Vary": "Accept-Encoding",
 }
+
+
+@dataclass(frozen=True, slots=True)
+class SignInOptions:
+    """What the web UI needs to know about the pool's OpenID Connect provider."""
+
+    issuer: str
+    client_id: str
+    scope: str
+    token_endpoint: str
+    """Empty until the server has reached the provider."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,7 +83,7 @@ class _StaticFiles:
         modules = "\n".join(
             f'<link rel="modulepreload" href="web/{self.digest}/{name}">'
             for name in bodies
-            if name.endswith(".js")
+            if name.endswith(".js") and not name.startswith(_OIDC_LIBRARY)
         )
         page = bodies[_INDEX_FILE].replace(_MODULES_PLACEHOLDER, modules.encode())
         page = page.replace(_DIGEST_PLACEHOLDER, self.digest.encode())
@@ -90,10 +105,11 @@ class WebUi:
 
         If the server that served the page stops responding, the browser fails over to these URLs.
         The page's content security policy forbids connections to any other address, except to
-        `demo_url`, where `licraft demo` serves its controls.
+        `demo_url`, where `licraft demo` serves its controls, and to the identity provider.
         """
         self._servers = servers
         self._demo_url = demo_url
+        self.describe_sign_in: Callable[[], SignInOptions | None] = lambda: None
 
     def serve_path(self, path: str, headers: Mapping[bytes, bytes]) -> Response | None:
         """Return the response for a web UI path, or None for any other path."""
@@ -110,18 +126,26 @@ class WebUi:
 
     def server_origins(self) -> set[str]:
         """Return the origins of the pool's servers, in the form that browsers send."""
-        found = (match[0].lower() for url in self._servers() if (match := _ORIGIN.match(url)))
-        return {_DEFAULT_PORT.sub(r"\1\2", origin) for origin in found}
+        return _find_origins(self._servers())
 
     def _find_page(self) -> _StaticFile | None:
         page = _load_static_files().find(_INDEX_FILE)
-        if page is None or not self._demo_url:
+        sign_in = self.describe_sign_in()
+        values = {"demo": self._demo_url, "oidc": sign_in and json.dumps(asdict(sign_in))}
+        tags = "".join(
+            f'<meta name="licraft-{name}" content="{html.escape(value)}">\n'
+            for name, value in values.items()
+            if value
+        )
+        if page is None or not tags:
             return page
-        meta = f'<meta name="licraft-demo" content="{self._demo_url}">\n<title>'
-        return _prepare_static_file(_INDEX_FILE, page.body.replace(b"<title>", meta.encode(), 1))
+        body = page.body.replace(b"<title>", f"{tags}<title>".encode(), 1)
+        return _prepare_static_file(_INDEX_FILE, body)
 
     def _page_headers(self) -> dict[str, str]:
-        origins = filter(None, {*self.server_origins(), self._demo_url})
+        sign_in = self.describe_sign_in()
+        provider = _find_origins([sign_in.issuer, sign_in.token_endpoint] if sign_in else [])
+        origins = filter(None, {*self.server_origins(), self._demo_url, *provider})
         policy = {
             "default-src": "'none'",
             "script-src": "'self'",
@@ -139,6 +163,11 @@ class WebUi:
             "Content-Security-Policy": "; ".join(f"{key} {value}" for key, value in policy.items()),
             "Cache-Control": "no-cache",
         }
+
+
+def _find_origins(urls: Iterable[str]) -> set[str]:
+    found = (match[0].lower() for url in urls if (match := _ORIGIN.match(url)))
+    return {_DEFAULT_PORT.sub(r"\1\2", origin) for origin in found}
 
 
 @cache

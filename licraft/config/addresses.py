@@ -37,6 +37,12 @@ def is_loopback(host: str) -> bool:
         return host.lower() == "localhost"
 
 
+def is_secure_url(url: str, *, allow_loopback: bool = True) -> bool:
+    """Return whether a URL has no login, and uses HTTPS or stays on this machine."""
+    match = re.fullmatch(r"http(s?)://([\w.-]+|\[[\da-f:]+\])(:\d+)?(/[!-~]*)?", url, re.ASCII)
+    return bool(match and (match[1] or (allow_loopback and is_loopback(match[2].strip("[]")))))
+
+
 def is_wildcard(host: str) -> bool:
     """Return whether `host` is a wildcard address such as 0.0.0.0, which binds all interfaces."""
     try:

@@ -15,7 +15,13 @@ from urllib.parse import urlsplit
 
 from pydantic import BaseModel, BeforeValidator, ConfigDict, Field, ValidationInfo, model_validator
 
-from licraft.config.addresses import HostPort, is_loopback, is_wildcard, parse_address
+from licraft.config.addresses import (
+    HostPort,
+    is_loopback,
+    is_secure_url,
+    is_wildcard,
+    parse_address,
+)
 from licraft.util.outgoing_proxy import ProxyUrl
 from licraft.util.portable.files import is_valid_name
 from licraft.util.value_parsing import (
@@ -204,6 +210,20 @@ def _validate_ldap_attribute(value: object) -> str:
     return value
 
 
+def _validate_issuer(value: object) -> str:
+    if not isinstance(value, str) or not is_secure_url(value) or re.search(r"[?#]|/\.well-", value):
+        raise ValueError("the provider's issuer URL, such as https://login.example.com/realms/acme")
+    return value
+
+
+def _validate_word(value: object) -> str:
+    if not isinstance(value, str) or not re.fullmatch(r"[!-~]+", value):
+        raise ValueError("text without spaces (in quotes if YAML takes it for a number)")
+    return value
+
+
+Word = Annotated[str, BeforeValidator(_validate_word)]
+ClaimValues = list[Annotated[str, Field(min_length=1)]]
 HttpUrl = Annotated[str, BeforeValidator(_validate_http_url)]
 IntegrationKey = Annotated[str, BeforeValidator(_validate_integration_key)]
 EmailAddress = Annotated[str, BeforeValidator(_validate_email_address)]
@@ -386,7 +406,7 @@ class NotifySettings(ConfigSection):
 
 
 class OutboundSettings(ConfigSection):
-    """The `outbound` section: how license updates and notifications reach the internet."""
+    """The `outbound` section: how the server reaches vendors, chat services and `oidc.issuer`."""
 
     proxy: Annotated[
         Annotated[str, BeforeValidator(_validate_proxy_url)] | None, Field(repr=False)
@@ -452,6 +472,39 @@ class LdapSettings(ConfigSection):
                     f"`starttls: true` or ldaps://, since {url.netloc} is not loopback"
                 )
         return self
+
+
+class OidcRoles(ConfigSection):
+    """The values of the claim that give each role. The first role that matches applies."""
+
+    administers: ClaimValues = []
+    """The values that give full access, such as `[license-admins]`."""
+    helpdesk: ClaimValues = []
+    """The values that give the helpdesk role."""
+    reads: ClaimValues = []
+    """The values that give read-only access."""
+
+    @model_validator(mode="after")
+    def _require_value(self) -> Self:
+        if not any(values for _, values in self):
+            raise ValueError("a value for at least one role, such as administers: [license-admins]")
+        return self
+
+
+class OidcSettings(ConfigSection):
+    """The `oidc` section: the OpenID Connect provider at which administrators sign in."""
+
+    issuer: Annotated[str, BeforeValidator(_validate_issuer)]
+    """The provider's issuer URL, exactly as in its ID tokens. It needs HTTPS, except on loopback.
+    """
+    client_id: Word
+    """The ID of this pool's client at the provider. Give each pool a client of its own."""
+    claim: Word = "groups"
+    """The claim of the ID token that decides a person's role: a text, or a list of texts."""
+    scopes: list[Word] = ["openid", "profile"]
+    """The scopes that the web UI requests. It always includes `openid`."""
+    roles: OidcRoles
+    """The values of the claim that give each role. They must match exactly."""
 
 
 class LogSettings(ConfigSection):
@@ -569,11 +622,13 @@ class Settings(ConfigSection):
     `licraft[notify]`.
     """
     outbound: OutboundSettings = OutboundSettings()
-    """The proxy and the company's CA for license updates and notifications."""
+    """The proxy and the company's CA for license updates, notifications and `oidc`."""
     ldap: LdapSettings | None = None
     """The directory from which the policy's LDAP groups are read. It requires the package extra
     `licraft[ldap]`.
     """
+    oidc: OidcSettings | None = None
+    """The OpenID Connect provider at which administrators sign in to the web UI."""
     log: LogSettings = LogSettings()
     """The server's log, which is written to standard error."""
     usage_keep_s: Annotated[

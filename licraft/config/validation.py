@@ -15,7 +15,7 @@ from pydantic import ConfigDict, TypeAdapter, ValidationError
 from pydantic.fields import FieldInfo
 from pydantic_core import ErrorDetails
 
-from licraft.config.addresses import is_loopback, is_wildcard
+from licraft.config.addresses import is_loopback, is_secure_url, is_wildcard
 from licraft.config.settings import ConfigSection, Settings
 from licraft.util.strict_yaml import YamlError, read_yaml
 
@@ -225,6 +225,8 @@ def _find_conflicting_settings(settings: Settings, valid: Callable[..., bool]) -
             "tokens.client: found the same file as tokens.admin; expected a different file, "
             "since otherwise every client is an administrator"
         )
+    if valid("oidc", "tokens") and settings.oidc and not settings.tokens:
+        yield "tokens: found none; expected {admin: FILE, client: FILE}, since oidc is set"
     if valid("servers"):
         yield from _find_duplicate_servers(settings)
     is_alone = valid("servers", "witness", "join") and len(settings.servers) == 1
@@ -255,6 +257,11 @@ def _find_conflicts_with_own_server_entry(
             f"servers.{number}.api: found {settings.own_server_entry.api}; expected https://, "
             "since api.tls is set"
         )
+    if valid("oidc", "public_url") and settings.oidc:
+        url = settings.public_url or settings.own_server_entry.api
+        if not is_secure_url(url):
+            key = "public_url" if settings.public_url else f"servers.{number}.api"
+            yield f"{key}: found {url}; expected https://, since signing in with oidc needs HTTPS"
     if not valid("peer_listen", "peer_tls"):
         return
     if settings.peer_tls is None and not is_loopback(peer.host):

@@ -43,6 +43,8 @@ TOKEN_EXPIRED = "token_expired"
 """The `cause` of `not_authorized` if a personal token or a sign-in has reached its end."""
 TOKEN_UNKNOWN = "token_unknown"
 """The `cause` of `not_authorized` if the pool has no token with that fingerprint."""
+SIGNING_KEY_UNKNOWN = "signing_key_unknown"
+"""The `cause` of `not_authorized` with status 503, while a server fetches an ID token's key."""
 RELAY_FAILED = "relay_failed"
 """The `cause` if a request for a particular server got no response from it, and changed nothing."""
 

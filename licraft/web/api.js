@@ -1,12 +1,14 @@
 // Client for the pool's public HTTP API. The access token is kept in this tab's session storage and is
 // sent only in the Authorization header.
 
-import { setClock } from "./clock.js";
+import { setClock, sleep } from "./clock.js";
 import { batch, computed, signal } from "./library.js";
 
 const TOKEN_KEY = "licraft-token";
 const NAME_KEY = "licraft-name";
 const TIMEOUT_MS = 8000;
+const KEY_RETRY_MS = 1000;
+const KEY_RETRIES = 20;
 
 export const GUEST = "guest";
 export const READER = "reads";
@@ -18,8 +20,10 @@ export const roleLabel = (name) => ({ [ADMINISTRATOR]: "full access", [READER]: 
 export const baseUrl = signal("");
 /** The response to `GET /v1/me`, or null until it has arrived. */
 export const me = signal(null);
-/** Whether the pool now rejects this tab's token. */
-export const tokenRejected = signal(false);
+/** Why the pool now rejects this tab's token, or "" if it does not. */
+export const tokenRejected = signal("");
+/** Why the last sign-in with a company account has failed. */
+export const signInError = signal("");
 
 /** The user's role: "" if a token is required, and undefined until the role is known. */
 export const role = computed(() => (me.value ? (me.value.sees ? me.value.role : "") : undefined));
@@ -31,7 +35,14 @@ export const canSeeNames = () => Boolean(me.value?.sees_names);
 /** Whether the user may read the license and the policy. */
 export const canSeeLicenseAndPolicy = () => Boolean(role.value) && role.value !== GUEST;
 
-export const signedIn = () => Boolean(sessionStorage.getItem(TOKEN_KEY));
+export const currentToken = () => sessionStorage.getItem(TOKEN_KEY);
+export const signedIn = () => Boolean(currentToken());
+const isIdToken = (token) => /^eyJ.*\..*\./.test(token);
+
+let renewToken = () => null;
+/** Set the function that may replace the token before a request, or after the pool has rejected it. */
+export const setRenewer = (renewer) => (renewToken = renewer);
+
 export const myName = () => me.value?.name || sessionStorage.getItem(NAME_KEY) || "";
 export const setName = (name) => sessionStorage.setItem(NAME_KEY, name);
 
@@ -55,7 +66,7 @@ export function headers(more = {}) {
   const name = sessionStorage.getItem(NAME_KEY);
   return {
     ...more,
-    ...bearer(!tokenRejected.peek() && sessionStorage.getItem(TOKEN_KEY)),
+    ...bearer(!tokenRejected.peek() && currentToken()),
     ...(name && { "Licraft-User": encodeURIComponent(name) }),
   };
 }
@@ -79,8 +90,19 @@ export function pinServer(pool) {
   pinnedPath = usesPublicUrl(pool) && pool.state === "serving" ? `server-${pool.server}/` : "";
 }
 
+/** Send a request. Repeat it while the server fetches the identity provider's new key. */
+async function send(path, options, retries = KEY_RETRIES) {
+  try {
+    return await sendToPool(path, options);
+  } catch (error) {
+    if (error.cause !== "signing_key_unknown" || !retries) throw error;
+    await sleep(KEY_RETRY_MS);
+    return send(path, options, retries - 1);
+  }
+}
+
 /** Send a request. Repeat it for any server if the load balancer or the pinned server has failed. */
-async function send(path, options) {
+async function sendToPool(path, options) {
   options.signal?.throwIfAborted();
   const pinned = pinnedPath;
   if (!pinned) return sendOnce(path, options);
@@ -128,6 +150,7 @@ async function sendOnce(path, { timeoutMs = TIMEOUT_MS, ...options }) {
  */
 export async function apiRequest(path, { body, basedOn, ...options } = {}) {
   const sent = typeof body === "object" ? JSON.stringify(body) : body;
+  await renewToken(false);
   try {
     return await send(path, { ...options, body: sent, headers: headers(basedOn?.etag && { "If-Match": basedOn.etag }) });
   } catch (error) {
@@ -139,22 +162,30 @@ export async function apiRequest(path, { body, basedOn, ...options } = {}) {
   }
 }
 
-/** Return the role and permissions of a token, or null if the pool rejects it. */
+/** Return the role and permissions of a token. If the pool refuses it, return only the error, as `refusal`. */
 export function identifyToken(token) {
-  return send("v1/me", { headers: bearer(token) }).catch((error) => {
-    if (error.status !== 401) throw error;
-    return null;
+  return send("v1/me", { headers: bearer(token) }).catch((refusal) => {
+    if (![401, 403].includes(refusal.status)) throw refusal;
+    return { refusal };
   });
+}
+
+function describeRejection(token, refusal) {
+  if (isIdToken(token)) return refusal.status === 403 ? `${refusal.message}.` : "Your sign-in has expired.";
+  return refusal.cause === "token_expired" ? "Your token has expired." : "Your token is no longer valid: it was changed or revoked.";
 }
 
 /** Reload the user's role. A user whose token is no longer valid becomes a guest. */
 export async function loadRole() {
-  const token = sessionStorage.getItem(TOKEN_KEY);
-  const known = token && (await identifyToken(token));
-  const result = known || (await identifyToken(""));
-  if (token !== sessionStorage.getItem(TOKEN_KEY)) return;
+  await renewToken(false);
+  const token = currentToken();
+  const own = token && (await identifyToken(token));
+  if (own?.refusal && token === currentToken()) await renewToken(true);
+  const result = own && !own.refusal ? own : await identifyToken("");
+  if (token !== currentToken()) return;
   batch(() => {
-    tokenRejected.value = Boolean(token) && !known;
+    tokenRejected.value = own?.refusal ? describeRejection(token, own.refusal) : "";
+    if (result.refusal) signInError.value = result.refusal.message; // An authenticating proxy has added a token.
     if (JSON.stringify(result) !== JSON.stringify(me.peek())) me.value = result;
   });
 }
@@ -165,21 +196,23 @@ export async function loadRole() {
  */
 export async function signIn(token, name, { requireAdmin = false } = {}) {
   const result = /^[\x21-\x7e]+$/.test(token) && (await identifyToken(token));
-  if (!result) throw new ApiError(401, { detail: "This token is not valid for this pool." });
+  if (result.refusal && isIdToken(token)) throw result.refusal;
+  if (!result || result.refusal) throw new ApiError(401, { detail: "This token is not valid for this pool." });
   if (requireAdmin && result.role !== ADMINISTRATOR) {
     throw new ApiError(403, { detail: "This token does not allow changes." });
   }
   sessionStorage.setItem(TOKEN_KEY, token);
   setName(name);
   batch(() => {
-    tokenRejected.value = false;
+    tokenRejected.value = signInError.value = "";
     me.value = result;
   });
 }
 
 /** Discard the token and all loaded data by reloading the web UI from a reachable server. */
 export function signOut() {
+  const query = isIdToken(currentToken()) ? "?signed-out" : ""; // The next sign-in then asks for a password.
   sessionStorage.clear();
-  if (baseUrl.peek()) location.replace(baseUrl.peek() + location.hash);
+  if (baseUrl.peek() || query) location.replace(baseUrl.peek() + query + location.hash);
   else location.reload();
 }

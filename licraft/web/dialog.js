@@ -166,7 +166,7 @@ export function ChangeForm({ title, submitLabel, onConfirm, preview = {}, refusa
       ${children}
       ${allowed && preview.loading && html`<p class="soft" role="status">Checking…</p>`}
       ${obstacle && html`<p class="bad refusal" role="status">${obstacle}</p>`}
-      ${!allowed && html`<${TokenFields} label="Admin token" />`}
+      ${!allowed && html`<${TokenFields} label="Admin token" inPopup />`}
       <p class="bad" role="alert" tabindex="-1" ref=${alert}>${error}</p>
       <div class="buttons">
         <button type="button" onClick=${closeDialog}>Cancel</button>

@@ -10,6 +10,7 @@ import {
   READER,
   role,
   signedIn,
+  signInError,
   signOut,
   tokenRejected,
 } from "./api.js";
@@ -62,8 +63,8 @@ export function Header() {
     }
     <${ConnectionStatus} />
     ${wall && html`<a class="soft small leave" href=${viewUrl({ ...view.value, wall: "" })}>Exit wall display</a>`}
-    ${!wall && signed && name && html`<small>${name}${role.value === READER && " (read-only)"}</small>`}
-    ${!wall && !canChange() && !(signed && name) && html`<button onClick=${openSignInDialog}>${signed ? "Switch token" : "Sign in"}</button>`}
+    ${!wall && name && html`<small>${name}${role.value === READER && " (read-only)"}</small>`}
+    ${!wall && !canChange() && !name && html`<button onClick=${openSignInDialog}>${signed ? "Switch token" : "Sign in"}</button>`}
     ${!wall && signed && html`<button onClick=${signOut}>Sign out</button>`}
     <${WarningBanner} />
   </header>`;
@@ -84,8 +85,8 @@ function WarningBanner() {
   // Once the pool has marked that server as down, the views report it.
   const isOriginalDown = servers.some(({ name, state }) => name === originalServer.value && state === "down");
   let message = null;
-  if (tokenRejected.value) {
-    message = html`Your token is no longer valid: it was changed or revoked.${" "}
+  if (tokenRejected.value || signInError.value) {
+    message = html`${signInError.value || tokenRejected.value}${" "}
       <button onClick=${openSignInDialog}>Sign in again</button>`;
   } else if (role.value === "") {
     message = "Guest access has been turned off. Sign in to see current data.";

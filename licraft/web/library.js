@@ -7,6 +7,8 @@ export { render };
 export { default as UPlot } from "./vendor/uplot-1.6.32.js";
 export { useEffect, useMemo, useRef, useState } from "./vendor/preact-hooks-11.3.0.js";
 export { batch, computed, effect, signal } from "./vendor/signals-2.12.0.js";
+/** Only a pool with company sign-in loads this library. */
+export const importOauth = () => import("./vendor/oauth4webapi-3.8.11.js");
 
 /** Control and bidirectional formatting characters, except newline and tab. */
 const INVISIBLE = /[^\P{C}\n\t]|[\p{Zl}\p{Zp}]/gu;

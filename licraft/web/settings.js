@@ -8,6 +8,7 @@ import { ChangeForm, NO_CHANGE, openEditor } from "./dialog.js";
 import { ExportImport } from "./export-import.js";
 import { html } from "./library.js";
 import { Notifications } from "./notifications.js";
+import { CompanySignInSettings } from "./oidc.js";
 import { LoadStatus, useResource } from "./polling.js";
 import { viewUrl } from "./router.js";
 import { openAddSiteDialog } from "./site-dialogs.js";
@@ -28,6 +29,7 @@ export const Settings = () =>
     <section class="box side"><h2>Desktops</h2><${ConnectDesktops} /></section>
     <section class="box side"><${GuestAccess} /></section>
     <section class="box side"><${Administrators} /></section>
+    <section class="box side"><${CompanySignInSettings} /></section>
     <section class="box side"><${Notifications} /></section>
     ${!pool.value.site && canChange() && html`<section class="box side"><${NewSite} /></section>`}
     ${!pool.value.site && html`<section class="box side"><${ExportImport} /></section>`}`;
@@ -39,7 +41,7 @@ const NewSite = () =>
 function GuestAccess() {
   // A pool without tokens ignores the guest settings and treats every request as an administrator's.
   const resource = useResource("v1/me", () => false, { intervalMs: 30_000, load: () => identifyToken("") });
-  const tokenless = resource.result?.role === ADMINISTRATOR;
+  const tokenless = resource.result?.role === ADMINISTRATOR && !resource.result.name;
   const applies = Boolean(resource.result) && !tokenless;
   return html`<h2>
       Guest access

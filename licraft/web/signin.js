@@ -4,6 +4,7 @@ import { me } from "./api.js";
 import { LinkedText } from "./contact.js";
 import { ChangeForm, openDialog } from "./dialog.js";
 import { html, useState } from "./library.js";
+import { provider } from "./oidc.js";
 import { signInWithForm, TokenFields } from "./token.js";
 
 const TokenLocation = () =>
@@ -31,13 +32,13 @@ export function SignIn() {
   return html`<main class="signin">
     <form onSubmit=${submit}>
       <p class="soft">licraft license server</p>
-      <h1>Sign in with an access token</h1>
+      <h1>${provider ? "Sign in" : "Sign in with an access token"}</h1>
       <p>
-        If you do not have a token, contact ${contact ? html`<${LinkedText} text=${contact} />` : "your license administrator"}.
+        If you do not have ${provider ? "access" : "a token"}, contact ${contact ? html`<${LinkedText} text=${contact} />` : "your license administrator"}.
       </p>
       <${TokenFields} label="Access token" />
       <p class="bad" role="alert">${error}</p>
-      <button class="main">Sign in</button>
+      <button class=${provider ? "" : "main"}>${provider ? "Use this token" : "Sign in"}</button>
       <${TokenLocation} />
       <p class="soft small">To let people view this page without a token, turn on guest access under Settings.</p>
     </form>

@@ -2,10 +2,13 @@
 
 import { myName, signIn, tokenRejected } from "./api.js";
 import { html } from "./library.js";
+import { CompanySignIn, provider } from "./oidc.js";
 
-export const TokenFields = ({ label }) =>
-  html`${tokenRejected.value && html`<p class="wait">Your token is no longer valid: it was changed or revoked.</p>`}
-    <label>${label}<input name="token" type="password" autocomplete="off" required autofocus /></label>
+/** With `inPopup`, company sign-in does not leave the page, so that a dialog keeps its input. */
+export const TokenFields = ({ label, inPopup }) =>
+  html`${tokenRejected.value && html`<p class="wait">${tokenRejected.value}</p>`}
+    <${CompanySignIn} inPopup=${inPopup} />
+    <label>${label}<input name="token" type="password" autocomplete="off" required autofocus=${!provider} /></label>
     <label>
       Your name (if the token is shared)
       <input name="person" maxlength="100" autocomplete="name" defaultValue=${myName()} />

@@ -35,7 +35,7 @@ _DATA_NAMES = rf"""(?:processes/[^/]+/)?(?:
     (?:journal|snapshot|record)(?:\.new)? | journal\.closed | record\.log | former\.log(?:\.1)?
     | audit\.log(?:\.\d+)? | (?:backup-space|ceilings|failovers|updates)\.json | (?:site-)?clock
     | pool\.(?:secret|lic) | license\.(?:yaml|previous) | accepted-tokens | confirmed-hosts
-    | place | restored | lock | processes | usage(?:/earlier|/sites)?
+    | oidc-keys\.json | place | restored | lock | processes | usage(?:/earlier|/sites)?
     | usage/(?:.+/)?(?:usage-\d+-[\d-]{{10}}\.[a-z.\d]+ | status\.json | checkouts\.z)
 ){_UNFINISHED}"""
 _POOL_NAMES = r"""(?:
