@@ -131,7 +131,7 @@ def _name(machine: Activation) -> str:
 
 
 def _describe(machine: Activation) -> str:
-    """Name a machine, with what tells it from others of the same name."""
+    """Name a machine, with details that distinguish it from others of the same name."""
     since, seen = (
         format_timestamp(time_s)[:16].replace("T", " ")
         for time_s in (machine.since_s, max(machine.since_s, machine.renewed_s))

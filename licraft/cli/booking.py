@@ -13,6 +13,7 @@ from licraft.cli.common.parameters.feature_arguments import parse_feature_counts
 from licraft.cli.common.parameters.options import PoolOptions, with_pool_options
 from licraft.cli.common.parameters.param_types import DurationParam
 from licraft.cli.common.parameters.time_options import DateOrTimeParam
+from licraft.cli.common.previews import NO_PREVIEW, fetch_preview
 from licraft.cli.common.terminal.messages import format_paid
 from licraft.cli.common.terminal.output import (
     Columns,
@@ -26,7 +27,7 @@ from licraft.cli.common.views.site_listings import (
     note_omitted_sites,
 )
 from licraft.cli.slurm.job_booking import slurm_job
-from licraft.errors import NoSeatsAvailable
+from licraft.errors import NoSeatsAvailable, NotAuthorized
 from licraft.schema.fields import JOB_NAME_PATTERN, MAX_JOB_NAME
 from licraft.util.value_parsing import format_duration
 
@@ -235,8 +236,18 @@ def end(pool_options: PoolOptions, job: str, user: str | None) -> None:
     licraft booking end 4711
     """
     with pool_options.create_client_for_all_pools() as client:
-        client.end_booking(job, user)
-    pool_options.print_result({"ended": job}, f"ended the booking of job {job}")
+        preview = NO_PREVIEW
+        if not (user or pool_options.takes_seats):
+            with suppress(NotAuthorized):  # Only administrators get previews.
+                preview = fetch_preview(client, "end-booking", job, yes=True)
+        if preview.etag:
+            result = client.make_change("end-booking", job)
+        else:
+            client.end_booking(job, user)
+            result = f"Job {job} has no booking now."
+    for line in filter(None, (preview.refusal, *preview.lines)):
+        print_message(line)
+    pool_options.print_result({"ended": job}, result)
 
 
 def _describe_booking(job: BookingView) -> str:

@@ -19,7 +19,7 @@ from licraft.cli.common.parameters.options import (
     with_pool_options,
 )
 from licraft.cli.common.parameters.param_types import CountParam
-from licraft.cli.common.previews import confirm_change
+from licraft.cli.common.previews import confirm_losses, fetch_preview, make_change
 from licraft.cli.common.terminal.confirmation import yes_option
 from licraft.cli.common.terminal.errors import DENIED, OK, CommandError
 from licraft.cli.common.terminal.messages import format_paid
@@ -309,12 +309,10 @@ def write_off(pool_options: PoolOptions, id: str, yes: bool) -> None:
     """
     with pool_options.create_client() as client:
         risk = "the machine can still use the seats, so usage could exceed the license"
-        etag = "" if yes else confirm_change(client, "write-off", id, risk)
-        with client.unless_changed(etag):
-            client.write_off(id)
-    pool_options.print_result(
-        {"written_off": id}, f"{id} is written off: its seats are free for others"
-    )
+        preview = fetch_preview(client, "write-off", id, yes)
+        confirm_losses([] if yes else [preview], risk)
+        result = make_change(client, "write-off", id, preview, client.write_off)
+    pool_options.print_result({"written_off": id}, result)
 
 
 @offline.command()

@@ -5,7 +5,7 @@ import click
 from licraft.cli.common.parameters.feature_parameter import feature_parameter
 from licraft.cli.common.parameters.options import PoolOptions, with_pool_options
 from licraft.cli.common.parameters.watch import watch_option
-from licraft.cli.common.previews import fetch_preview
+from licraft.cli.common.previews import fetch_preview, make_change
 from licraft.cli.common.terminal.output import (
     Columns,
     format_age,
@@ -61,10 +61,10 @@ def queue(pool_options: PoolOptions, feature: str | None, first: str | None) -> 
     with pool_options.create_client() as client:
         if first is not None:
             preview = fetch_preview(client, "move-to-front", first)
-            client.serve_first(first)
-            for line in preview.lines if preview.etag else ():
+            result = make_change(client, "move-to-front", first, preview, client.serve_first)
+            for line in preview.lines:
                 print_message(line)
-            pool_options.print_result({"first": first}, f"moved {first} to the front of the queue")
+            pool_options.print_result({"first": first}, result)
             return
         found = client.queue(feature, sites=True)
     if pool_options.as_json:

@@ -1,19 +1,20 @@
 """`licraft release`: let users release their own seats, after a crash or on other machines."""
 
 import time
+from collections.abc import Collection
 from typing import TYPE_CHECKING
 
 import click
 
 from licraft.cli.common.parameters.feature_parameter import feature_parameter
 from licraft.cli.common.parameters.options import PoolOptions, with_pool_options
-from licraft.cli.common.previews import NO_PREVIEW, confirm_losses, fetch_preview
+from licraft.cli.common.previews import confirm_losses, fetch_preview, make_change
 from licraft.cli.common.terminal.confirmation import (
     after_change,
     yes_option,
 )
 from licraft.cli.common.terminal.errors import CommandError
-from licraft.cli.common.terminal.output import format_seats, print_message, sanitize_for_terminal
+from licraft.cli.common.terminal.output import print_message, sanitize_for_terminal
 from licraft.cli.common.views.site_listings import (
     note_omitted_sites,
 )
@@ -24,6 +25,7 @@ from licraft.util.user_host_matching import is_same_host
 
 if TYPE_CHECKING:
     from licraft.client import Client
+    from licraft.schema.changes import ChangePreview
     from licraft.schema.checkouts import ClientInfo
     from licraft.schema.release_own_seats import OwnSeat
 
@@ -80,28 +82,17 @@ def release(
             return
         note_omitted_sites(client, "your seats")
         chosen = _select_checkouts(client.own_seats(feature), feature, own_client, host, id)
-        previews = [
-            NO_PREVIEW if yes else fetch_preview(client, "release", each.checkout)
-            for each in chosen
-        ]
-        confirm_losses([] if yes else previews)
-        results = [
-            _release_checkout(client, s, p.etag) for s, p in zip(chosen, previews, strict=True)
-        ]
-        released = [each for each in results if each is not None]
-        seats = sum(
-            each.product.count if each.product and each.feature != feature else each.count
-            for each in chosen
-        )
-        what = f"{format_seats(seats, feature)} on {_format_host(chosen[0])}"
+        previews = {s.checkout: fetch_preview(client, "release", s.checkout, yes) for s in chosen}
+        confirm_losses([] if yes else previews.values())
+        results = [_release_checkout(client, *each) for each in previews.items()]
+        if not pool_options.as_json:
+            click.echo("\n".join(results))
         if not no_wait:
-            with after_change(f"released {what}"):
-                _wait_until_seats_free(client, feature, released)
-    later = ": free once the application there has been notified" if no_wait and released else ""
-    ids = [each.checkout for each in chosen]
-    pool_options.print_result(
-        {"released": ids, "free": not later}, sanitize_for_terminal(f"released {what}{later}")
-    )
+            with after_change("the release was accepted"):
+                _wait_until_seats_free(client, feature, previews.keys())
+        is_free = not no_wait or not _is_any_held(client, feature, previews.keys())
+    if pool_options.as_json or is_free:
+        pool_options.print_result({"released": [*previews], "free": is_free}, "The seat is free.")
 
 
 def _check_in_abandoned_seats(client: Client, feature: str, yes: bool) -> dict[str, bool]:
@@ -186,36 +177,29 @@ def _select_checkouts(
     return allowed
 
 
-def _release_checkout(client: Client, seat: OwnSeat, etag: str) -> OwnSeat | None:
-    """Release a checkout. Return None if it has already ended."""
+def _release_checkout(client: Client, id: str, preview: ChangePreview) -> str:
     try:
-        with client.unless_changed(etag):
-            return client.release_seat(seat.checkout)
+        return make_change(client, "release", id, preview, client.release_seat)
     except Denied as error:
-        if error.code != "not_found":
+        if "not_found" not in (error.code, error.cause):
             raise
-        return None
+        return f"The checkout {id} had already ended."
 
 
-def _wait_until_seats_free(client: Client, feature: str, released: list[OwnSeat]) -> None:
+def _is_any_held(client: Client, feature: str, ids: Collection[str]) -> bool:
+    return any(each.checkout in ids for each in client.own_seats(feature))
+
+
+def _wait_until_seats_free(client: Client, feature: str, ids: Collection[str]) -> None:
     """Wait until the released checkouts have ended and their seats are free.
 
     A seat normally becomes free at its holder's next heartbeat. If several applications share the
     seat, the wait can last up to twice the checkout's time to live (TTL).
     """
-    ids = {each.checkout for each in released}
-    ttl_s = client.pool().ttl
-    deadline_s = time.monotonic() + 3 * ttl_s
-    has_said = False
-    while any(each.checkout in ids for each in client.own_seats(feature)):
+    deadline_s = time.monotonic() + 3 * client.pool().ttl
+    while _is_any_held(client, feature, ids):
         if time.monotonic() > deadline_s:
             raise CommandError("the seat is released, but not free yet: see `licraft status`")
-        if not has_said:
-            print_message(
-                f"waiting for the application's next heartbeat, or about {ttl_s:.0f} s if it "
-                "sends none"
-            )
-            has_said = True
         time.sleep(_POLL_S)  # Poll, because the seat is freed by another process's heartbeat.
 
 

@@ -13,7 +13,7 @@ from licraft.cli.common.checkout_filters import (
     warn_if_incomplete,
 )
 from licraft.cli.common.parameters.options import PoolOptions, with_pool_options
-from licraft.cli.common.previews import NO_PREVIEW, confirm_losses, fetch_preview
+from licraft.cli.common.previews import NO_PREVIEW, confirm_losses, fetch_preview, make_change
 from licraft.cli.common.terminal.confirmation import yes_option
 from licraft.cli.common.terminal.errors import DENIED, OK
 from licraft.cli.common.terminal.output import print_message
@@ -89,11 +89,10 @@ def revoke(
     filters = combine_filters(hosts, users, features)
     with pool_options.create_client() as client:
         if id is not None:
-            preview = NO_PREVIEW if yes else fetch_preview(client, "revoke", id)
-            confirm_losses([preview] if preview.warning else [])
-            with client.unless_changed(preview.etag):
-                client.remove(id)
-            pool_options.print_result({"removed": id}, f"checkout {id} is revoked")
+            preview = fetch_preview(client, "revoke", id, yes)
+            confirm_losses([preview] if preview.warning and not yes else [])
+            result = make_change(client, "revoke", id, preview, client.remove)
+            pool_options.print_result({"removed": id}, result)
             return OK
         etags = None if yes else _confirm_selection(client, filters)
         revoked: dict[str, AuthorizationView] = {}
@@ -122,7 +121,7 @@ def revoke(
 
 def _confirm_selection(client: Client, filters: list[CheckoutFilter]) -> dict[str, str] | None:
     """Return the entity tag of each checkout that the user agrees to revoke, or None for any."""
-    previews = [fetch_preview(client, "revoke", None, **each._asdict()) for each in filters]
+    previews = [fetch_preview(client, "revoke", None, False, **each._asdict()) for each in filters]
     confirm_losses(previews)
     if NO_PREVIEW in previews:
         return None

@@ -41,6 +41,7 @@ RequiredOptions = Annotated[
 _MAX_ECHOED_CHARS = 200
 _SUBJECTS = {
     "": "the request",
+    "api": "the server's URL",
     "app": "the application's name",
     "by": "your name",
     "contacts": "the contact",
@@ -83,14 +84,15 @@ def describe_invalid_field(error: Exception, field: str = "", example: str = "")
         field = f"{field}.{found[2]}".removeprefix(".")[:_MAX_ECHOED_CHARS]
         if found[1] == "contains":
             return InvalidField(field, f"the request has an unknown field, `{field}`")
-        return InvalidField(field, f"{_name_subject(field)} is missing")
-    detail = f"{_name_subject(field)} {_describe_requirement(what)}"
+        return InvalidField(field, f"{name_subject(field)} is missing")
+    detail = f"{name_subject(field)} {_describe_requirement(what)}"
     if example and "regex" in what:
         detail += f"; for example, use {example}"
     return InvalidField(field[:_MAX_ECHOED_CHARS], detail)
 
 
-def _name_subject(field: str) -> str:
+def name_subject(field: str) -> str:
+    """Return what a message calls a field, such as `the start` for `from`."""
     name = re.sub(r"\[.*?\]", "", field).rpartition(".")[2]
     words = name.replace("_", " ")
     return _SUBJECTS.get(name, f"one of the {words}" if field.endswith("]") else f"the {words}")

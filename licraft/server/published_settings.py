@@ -36,7 +36,8 @@ class WitnessPublisher:
 
     A witness votes, but holds no seats and does not stay the leader. It is a permanently drained
     server, so `draining` moves its seats, clients and leadership. Recording the role lets the pool
-    tell it from a drain: a witness is left out of the server list for clients, and is not an alert.
+    distinguish it from a drain: a witness is omitted from the clients' server list, and raises no
+    alert.
     """
 
     def __init__(self, context: ServerContext, lease: ServerLease) -> None:

@@ -78,28 +78,25 @@ function useImportPlan(file, installed) {
 /** Apply an import in order: offline and booked seats, policy, license, and then the feature settings. */
 async function applyImport({ restores, settings, policy, license }, basedOn, signal) {
   await apiRequest("v1/saved/preview", { method: "POST", body: settings.body, basedOn, ...LONG_TIMEOUT }); // Checks all parts for conflicts.
-  let hasChanged = false;
-  const put = async (part, body) => {
-    if (hasChanged && signal.aborted) throw new ApiError(409, { detail: "The import was canceled after a part of the file had been imported." });
-    try {
-      const response = await apiRequest(`v1/${part}`, { method: "PUT", body, basedOn: hasChanged && restores ? null : basedOn, signal, ...LONG_TIMEOUT });
-      hasChanged = true;
-      return response;
-    } catch (error) {
-      if (hasChanged) error.message = `A part of the file was imported, but the next step failed: ${error.message}`;
-      throw error;
-    }
-  };
-  if (restores) await put("saved", settings.body);
-  if (policy.result) await put("policy", { text: policy.body, anyway: true });
-  if (license.result) await put("license", license.body);
-  const { changes, left_out } = await put("saved/settings", settings.body);
-  const parts = [
-    restores && "the saved state",
-    license.result && "the license",
-    policy.result && `policy ${policy.result.number}`,
-    changes.length && formatCount(changes.length, "setting"),
+  const steps = [
+    restores && ["the saved state", "saved", settings.body],
+    policy.result && [`policy ${policy.result.number}`, "policy", { text: policy.body, anyway: true }],
+    license.result && ["the license", "license", license.body],
+    ["the settings", "saved/settings", settings.body],
   ].filter(Boolean);
+  const names = steps.map(([name]) => name);
+  let response;
+  for (const [at, [name, path, body]] of steps.entries()) {
+    response = await apiRequest(`v1/${path}`, { method: "PUT", body, basedOn: at && restores ? null : basedOn, signal, ...LONG_TIMEOUT }).catch((error) => {
+      if (!at) throw error;
+      const isCanceled = error === signal.reason;
+      const cause = isCanceled ? "You canceled the rest" : `The import of ${name} failed: ${describeError(error, "no server responded, so check whether it took effect")}`;
+      const rest = formatList(names.slice(isCanceled ? at : at + 1), 4);
+      throw new ApiError(error.status, { detail: `Imported ${formatList(names.slice(0, at), 4)}. ${cause}.${rest && ` Not imported: ${rest}.`}` });
+    });
+  }
+  const { changes, left_out } = response;
+  const parts = [...names.slice(0, -1), changes.length && formatCount(changes.length, "setting")].filter(Boolean);
   const skipped = [license.error && `the license: ${license.error}`, policy.error && `the policy: ${policy.error}`, ...left_out].filter(Boolean);
   return { message: `Imported ${formatList(parts, 4) || "nothing"}.`, notes: skipped.map((line) => `Skipped: ${line}`), bad: skipped.length > 0 };
 }

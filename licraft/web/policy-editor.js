@@ -36,9 +36,11 @@ export const openPolicyRollback = (earlier) => openDialog(() => html`<${Rollback
 
 const endsCheckouts = (rule) => /^(idle|max_time) /.test(rule);
 
+const warningsOf = (result) => result?.doubts ?? [];
+
 /** Show the warnings from a policy preview, and the current holders that the policy would deny or cut off. */
 export const PolicyWarnings = ({ result }) => [
-  result.doubts.map(({ line, detail }) => html`<p class="wait">Line ${line}: ${detail}</p>`),
+  warningsOf(result).map(({ line, detail }) => html`<p class="wait">Line ${line}: ${detail}</p>`),
   (result.sites ?? []).map((line) => html`<p class="wait">${line}</p>`),
   result.rules.map(
     ({ line, rule, refused }) =>
@@ -62,8 +64,8 @@ function NumberedTextArea({ label, text, onInput }) {
 
 const DIFFERENCE_CLASSES = { "+": "added", "-": "bad", "@": "soft" };
 const listRefusing = (result) => result?.rules.filter((rule) => rule.refused.length) ?? [];
-const isRisky = (result) => result?.doubts.length > 0 || listRefusing(result).length > 0;
-const anyway = (result) => (result.doubts.length ? " anyway" : "");
+const isRisky = (result) => warningsOf(result).length > 0 || listRefusing(result).length > 0;
+const anyway = (result) => (warningsOf(result).length ? " anyway" : "");
 
 /** Present the server's preview of a policy: its effect on current holders, and the lines that it changes. */
 function PolicyEffects({ preview: { result, error } }) {
@@ -95,10 +97,12 @@ function PolicyEditor({ first: opened, current: installed, preview: reloading })
   // A draft may outlive the policy from which it was made, so it keeps that policy's tag until a conflict is shown.
   const [etag, setEtag] = useDraft("policy-etag");
   useEffect(() => setEtag(text === first ? "" : (installed === opened && etag) || installed.etag || ""), [text === first, installed]);
+  // A colleague may have taken the draft's number.
+  useEffect(() => void (text.match(NUMBER_LINE)?.[0].match(/\d+/)?.[0] <= installed.number && setText(withPolicyNumber(text, installed.number + 1))), [installed.number]);
   const preview = usePreview("v1/policy/preview", JSON.stringify({ text }));
   const { result } = preview;
   const onConfirm = async () => {
-    const done = await install(text, result.doubts.length > 0, { etag });
+    const done = await install(text, warningsOf(result).length > 0, { etag });
     for (const name of ["policy", "policy-etag"]) dropDraft(name);
     return { message: `Policy ${done.number} is installed.`, undo: () => install(withPolicyNumber(installed.text, done.number + 1), true, done) };
   };
@@ -114,7 +118,7 @@ function RollbackDialog({ number, text }) {
   const preview = usePreview("v1/policy/preview", JSON.stringify({ text }));
   const { result } = preview;
   const onConfirm = async () => {
-    const done = await apiRequest("v1/policy/rollback", { method: "POST", body: { to: number, anyway: result.doubts.length > 0 }, basedOn: result, timeoutMs: 300_000 });
+    const done = await apiRequest("v1/policy/rollback", { method: "POST", body: { to: number, anyway: warningsOf(result).length > 0 }, basedOn: result, timeoutMs: 300_000 });
     return { message: `The rules of policy ${number} are installed again, as policy ${done.number}.` };
   };
   return html`<${ChangeForm} title="Roll back the policy" submitLabel=${result && `Roll back to policy ${number}${anyway(result)}`} dangerous=${isRisky(result)} onConfirm=${onConfirm}>

@@ -368,6 +368,31 @@ def test_a_change_of_another_subject_is_no_conflict_and_undo_overwrites_nothing(
         assert change.read(bob) == theirs
 
 
+def test_a_policy_draft_gets_the_next_number_after_a_conflict(open_ui, bob):
+    page = open_ui("#/policy")
+    bob.deny("first")
+    number = bob.read("/v1/policy")["number"] + 1
+    expect(page.locator("main")).to_contain_text(f"olicy {number - 1}")
+    fill("Edit", "New policy", f"number: {number}\nrules: []\n")(page, bob)
+    bob.deny("theirs")
+    click_buttons(page, f"Install policy {number}")
+    expect(page.get_by_role("dialog").get_by_role("alert")).to_contain_text("Your change was not")
+    click_buttons(page, f"Install policy {number + 1}")
+    expect(page.locator(".done")).to_contain_text(f"Policy {number + 1} is installed.")
+
+
+def test_an_interrupted_import_names_what_it_has_imported(open_ui, bob):
+    bob.deny("first")
+    page = open_ui("#/settings")
+    choose_export(page, bob)
+    conflict = {"status": 412, "json": {"detail": "bob changed the contact"}}
+    page.route("**/v1/saved/settings", lambda route: route.fulfill(**conflict))
+    page.get_by_role("dialog").get_by_role("button", name="Import", exact=True).click()
+    expect(page.get_by_role("dialog").get_by_role("alert")).to_contain_text(
+        re.compile(r"Imported policy \d+\. The import of the settings failed: [Bb]ob changed")
+    )
+
+
 def test_a_policy_draft_remembers_the_policy_that_it_was_made_from(open_ui, bob):
     phone = {"width": 360, "height": 740}
     page, button = open_change(open_ui, bob, CHANGES["policy"], viewport=phone)

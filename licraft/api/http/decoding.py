@@ -13,7 +13,12 @@ import msgspec
 from licraft.core.command_outcomes import DenialCode
 from licraft.errors import TextError
 from licraft.licensing.license_file import explain_wrong_license
-from licraft.schema.fields import MAX_LICENSE_BYTES, MAX_WAIT_S, describe_invalid_field
+from licraft.schema.fields import (
+    MAX_LICENSE_BYTES,
+    MAX_WAIT_S,
+    describe_invalid_field,
+    name_subject,
+)
 from licraft.util import text_input
 from licraft.util.value_parsing import parse_duration, parse_server_url
 
@@ -119,7 +124,7 @@ def _expand_shorthands(body: bytes) -> bytes:
         try:
             fields[name] = _SHORTHAND_PARSERS[name](fields[name])
         except ValueError as error:
-            raise InvalidRequestError(f"expected {error}", name) from None
+            raise InvalidRequestError(f"{name_subject(name)} must be {error}", name) from None
     return msgspec.json.encode(fields)
 
 

@@ -1,10 +1,10 @@
-"""Shows the server's preview of a change, and asks for confirmation if it would cause a loss."""
+"""Presents the server's preview and result of a change, and has a loss confirmed."""
 
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from typing import TYPE_CHECKING
 
 from licraft.cli.common.terminal.confirmation import require_confirmation
-from licraft.cli.common.terminal.output import print_message
+from licraft.cli.common.terminal.output import print_message, sanitize_for_terminal
 from licraft.errors import Denied
 from licraft.schema.changes import ChangePreview
 
@@ -16,9 +16,12 @@ _SEATS_LOST = "applications that lose their seats may exit without saving"
 
 
 def fetch_preview(
-    client: Client, action: str, id: str | None = None, **selection: str | None
+    client: Client, action: str, id: str | None = None, yes: bool = False, **selection: str | None
 ) -> ChangePreview:
-    """Return the preview of a change, or NO_PREVIEW during a rolling upgrade."""
+    """Return the preview of a change, or NO_PREVIEW during a rolling upgrade.
+
+    With `yes`, nobody reads the preview, so its entity tag matches any state.
+    """
     try:
         preview = client.preview_change(action, id, **selection)
     except Denied as error:
@@ -27,14 +30,23 @@ def fetch_preview(
         return NO_PREVIEW
     if preview.refusal:
         preview.etag = ""  # The change then fails with its own error and exit status.
+    elif yes:
+        preview.etag = "*"
     return preview
 
 
-def confirm_change(client: Client, action: str, id: str, risk: str) -> str:
-    """Have the user confirm a change if it has a loss, and return the entity tag of its preview."""
-    preview = fetch_preview(client, action, id)
-    confirm_losses([preview], risk)
-    return preview.etag
+def make_change(
+    client: Client, action: str, id: str, preview: ChangePreview, direct: Callable[[str], object]
+) -> str:
+    """Make a change as previewed, and return what the server says it did.
+
+    Without a usable preview, call `direct` with `id`. Its endpoint reports only errors.
+    """
+    if not preview.etag:
+        direct(id)
+        return "Done."
+    with client.unless_changed(preview.etag):
+        return sanitize_for_terminal(client.make_change(action, id))
 
 
 def confirm_losses(previews: Collection[ChangePreview], risk: str = _SEATS_LOST) -> None:

@@ -19,7 +19,7 @@ from licraft.client.admin.base import (
 from licraft.client.typing_compat import (
     OfflineView,
 )
-from licraft.schema.changes import ChangePreview
+from licraft.schema.changes import ChangePreview, ChangeResult
 from licraft.schema.checkouts import AuthorizationList
 from licraft.schema.features import (
     AllocationsRequest,
@@ -104,6 +104,13 @@ class AsyncSeatMethods(AsyncMethodsBase):
         )
         path = build_path("releases", id) if action == "release" and id else path
         return await self._send_request("GET", path, ChangePreview)
+
+    async def make_change(self, action: str, id: str, *, feature: str | None = None) -> str:
+        """Make a change that `preview_change` describes, and return what the server says it did."""
+        path = with_query(build_path("changes", action), id=id, feature=feature)
+        if action == "release":
+            path = with_query(build_path("releases", id), user=self.info.user)
+        return (await self._send_mutating_request("POST", path, ChangeResult)).message
 
     async def serve_first(self, id: str) -> None:
         """Move a waiting client to the front of the queue for as long as it keeps waiting.
@@ -222,6 +229,7 @@ class SeatMethods(MethodsBase):
     authorizations = make_blocking(AsyncSeatMethods.authorizations)
     queue = make_blocking(AsyncSeatMethods.queue)
     preview_change = make_blocking(AsyncSeatMethods.preview_change)
+    make_change = make_blocking(AsyncSeatMethods.make_change)
     serve_first = make_blocking(AsyncSeatMethods.serve_first)
     remove = make_blocking(AsyncSeatMethods.remove)
     ask = make_blocking(AsyncSeatMethods.ask)

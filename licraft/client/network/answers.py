@@ -167,8 +167,6 @@ def exception_for_problem(problem: Problem) -> LicraftError:
     This is for errors that trying another server would not fix.
     """
     detail = _sanitize_text(problem.detail) or problem.code
-    if problem.field and problem.status == 400:  # Name the malformed field.
-        detail = f"{_sanitize_text(problem.field)}: {detail}"
     if problem.code in _LICENSE_CODES:
         return LicenseError(detail, problem.code, problem.cause or "")
     error = _ERROR_CLASS_BY_CODE.get(problem.code, Denied)(

@@ -378,7 +378,7 @@ class PoolState:
     def upgraded_grace_s(self) -> float:
         """The `grace_s` that this pool has from `GRACE_UPGRADE_SINCE` on.
 
-        Only the audit records can tell a chosen value from the old default.
+        Only the audit records distinguish a chosen value from the old default.
         """
         is_old_default = (
             self.version < GRACE_UPGRADE_SINCE

@@ -289,8 +289,8 @@ class BookingManager:
 
     def _time_in_past_error(self, field: str) -> Problem:
         detail = (
-            "expected a time in the future: the pool clock reads "
-            f"{format_timestamp(self._state.time_s)}"
+            f"the {'start' if field == 'from' else 'end'} must be in the future: the pool clock "
+            f"reads {format_timestamp(self._state.time_s)}"
         )
         return Problem(400, DenialCode.INVALID_REQUEST, detail, field=field)
 
@@ -345,7 +345,7 @@ class BookingManager:
             return self._time_in_past_error("until")
         if until_s is not None and not begins_s < until_s <= begins_s + MAX_TIME_S:
             detail = (
-                f"expected a time after {format_timestamp(begins_s)}, and at most 366 days later"
+                f"the end must be after {format_timestamp(begins_s)}, and at most 366 days later"
             )
             return Problem(400, DenialCode.INVALID_REQUEST, detail, field="until")
         if begins_s >= _START_LIMIT_S:  # An older release accepted this booking.
@@ -557,7 +557,7 @@ def _booking_user(booking: Booking) -> str:
 
 
 def _invalid_time_error(text: str | None, field: str) -> Problem:
-    detail = f"expected a time, such as 2026-12-24T09:00:00Z, found {text}"
+    detail = f"{text} is not a time such as 2026-12-24T09:00:00Z"
     return Problem(400, DenialCode.INVALID_REQUEST, detail, field=field)
 
 

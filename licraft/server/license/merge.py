@@ -118,6 +118,8 @@ def describe_merge(
         return f"{name} contains"
     own = {vendor_of(code, keys) for code in file.codes}
     if all(vendor_of(code, keys) in own for code in merged.codes):
+        if file.sequence == installed.sequence:
+            return f"{name} replaces the installed file"
         return f"{name} replaces file {installed.sequence}"
     if any(vendor_of(code, keys) in own for code in installed.codes):
         return f"{name} replaces only its own vendor's codes"

@@ -23,7 +23,7 @@ class Vendor:
 def list_vendors(
     installed: Sequence[LicenseCode], past_files: Iterable[str], keys: Sequence[VendorPublicKey]
 ) -> list[Vendor]:
-    """Return a pool's vendors. Its past license files tell who has licensed a removed feature."""
+    """Return a pool's vendors. Its past license files show who licensed a removed feature."""
     current = {code.feature for code in installed}
     past = (code for text in past_files for code in read_codes_in(text))
     codes = [*installed, *(code for code in past if code.feature not in current)]

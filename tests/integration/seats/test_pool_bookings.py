@@ -117,7 +117,7 @@ def test_job_step_keeps_its_seats_when_its_server_is_killed(pool, monkeypatch):
 def test_booking_must_start_in_the_future(pool):
     begins = datetime.now().astimezone() - timedelta(hours=1)
     with client_of(pool) as client:
-        with pytest.raises(InvalidRequest, match="expected a time in the future"):
+        with pytest.raises(InvalidRequest, match="must be in the future"):
             client.book("monday", {"cam": 1}, begins=begins)
         planned = client.book("monday", {"cam": 1}, begins=begins + timedelta(hours=2))
         assert (planned.state, idle_booked_seats(pool)) == ("planned", 0)

@@ -36,9 +36,8 @@ def test_administrator_lists_the_queue_and_moves_a_request_to_the_front(calm):
         heading, *_, last = calm.licraft("queue").stdout.splitlines()
         assert heading.split()[:5] == ["POSITION", "FEATURE", "SEATS", "USER", "HOST"]
         id = last.split()[-1]
-        assert (
-            calm.licraft("queue", "--first", id).stdout == f"moved {id} to the front of the queue\n"
-        )
+        result = calm.licraft("queue", "--first", id).stdout
+        assert result.endswith(" is now number 1 in the queue for cam.\n")
         moved = [(1, "gamma"), (2, "beta")]
         for name in calm.names:  # Any server may be the one that passes the seat on.
             wait_for(lambda at=name: queue_entries(calm, at) == moved, 20, "gamma is first")

@@ -91,7 +91,9 @@ def test_a_user_releases_the_seat_on_another_machine(pool):
         refused = licraft(pool, "release", "cad", "--host", "office")
         assert (refused.returncode, "may exit without saving" in refused.stderr) == (1, True)
         released = licraft(pool, "release", "cad", "--host", "office", "--yes")
-        assert (released.returncode, released.stdout) == (0, "released 1 seat of cad on office\n")
+        result, free = released.stdout.splitlines()
+        assert result.startswith("Released 1 seat of cad on office. The seat is free after the")
+        assert (released.returncode, free) == (0, "The seat is free.")
         assert bob.checkout("cad").valid
         wait_for(lambda: seat.lost, 30, "its program knows")
         assert (seat.lost_reason, other.valid) == ("released", True)

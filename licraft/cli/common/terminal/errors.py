@@ -140,6 +140,8 @@ def print_error(error: BaseException) -> None:
         print_message(f"{error.format_message()}{_find_usage_example(error)}{where}")
     elif isinstance(error, click.ClickException):
         print_message(error.format_message())
+    elif "openapi.json lists the endpoints" in str(error):
+        print_message("the server runs an older release, which cannot do this: upgrade it first")
     elif isinstance(error, SettingsError):
         for line in str(error).splitlines():
             print_message(line)

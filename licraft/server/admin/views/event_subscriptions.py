@@ -119,7 +119,7 @@ class EventSubscriptions:
         kinds = frozenset(filter(None, parameters.get("kind", "").split(",")))
         if unknown := kinds - set(EventKind):
             known = ", ".join(EventKind)
-            detail = f"kind: unknown event kind {min(unknown)!r}; the valid kinds are {known}"
+            detail = f"unknown event kind {min(unknown)!r}; the valid kinds are {known}"
             return Problem(400, DenialCode.INVALID_REQUEST, detail, field="kind")
         event_filter = EventFilter(
             kinds,

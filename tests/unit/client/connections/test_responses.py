@@ -16,7 +16,6 @@ from licraft.core.command_outcomes import DenialCode
 from licraft.errors import (
     ClientError,
     Denied,
-    InvalidRequest,
     LicenseError,
     LicraftError,
     NoSeatsAvailable,
@@ -111,13 +110,13 @@ def test_unknown_outcome_is_not_retried_on_another_server():
     assert isinstance(found, PoolUnavailable)
 
 
-@pytest.mark.parametrize("detail", ["too big", "the count is too big"])
-@pytest.mark.parametrize(("status", "prefix"), [(400, "count: "), (409, "")])
-def test_the_status_decides_whether_the_field_is_named_not_the_wording(status, prefix, detail):
+@pytest.mark.parametrize("status", [400, 409])
+def test_the_field_is_an_attribute_and_not_part_of_the_message(status):
+    detail = "the count is too big"
     found = classify_response(
         answer(status, code="invalid_request", detail=detail, field="count"), Installed
     )
-    assert (str(found), found.field) == (prefix + detail, "count")
+    assert (str(found), found.field) == (detail, "count")
 
 
 def test_a_lost_quorum_is_the_cause_whichever_server_reports_it():
@@ -130,14 +129,6 @@ def test_a_lost_quorum_is_the_cause_whichever_server_reports_it():
         build_unavailable_error([refusal("draining"), slow, refusal("no_quorum")]).cause
         == "no_quorum"
     )
-
-
-def test_the_field_is_named():
-    found = classify_response(
-        answer(400, code="invalid_request", detail="too big", field="count"), Installed
-    )
-    assert isinstance(found, InvalidRequest)
-    assert str(found) == "count: too big"
 
 
 def test_server_error_text_becomes_one_printable_line():
