@@ -1731,6 +1731,7 @@ struct client {
     double checked_at, awake_s; /* the clock readings of the last check for a sleep */
     double woke_at;             /* the end of the machine's last sleep */
     unsigned long long random_state;
+    char skipped_codes[PROOF_NONCE_SIZE]; /* the end of each proof nonce; it only grows */
     licraft_error failure; /* a settings error, which makes every request fail */
     /* The remaining members do not change after the client starts. */
     char *given[SETTINGS];
@@ -1749,6 +1750,8 @@ struct client {
     int by_hand, proves, keys;
     unsigned char vendor_keys[32 * MAX_KEYS];
     char fingerprints[17 * MAX_KEYS + 1];
+    struct refusal *refusals;
+    size_t refusal_count;
     void (*on_lost)(licraft_seat *, const licraft_error *, void *);
     void *context;
 };
@@ -5481,6 +5484,102 @@ static enum failure watch_server(struct session *session, struct server_watch *w
 }
 
 
+/* ---- Canceled codes and leaked pool keys, as in licraft/schema/refusal_list.py ---- */
+
+#define ALWAYS_REFUSED "0001-01-01" /* the last day of an entry without a date */
+#define ENTRY_CHARACTERS "0123456789abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ_:-"
+#define SKIP_DIGITS 6
+#define WHOM_TO_ASK ": ask your license administrator or the vendor for a current license"
+
+struct refusal {
+    char hash[16], last_day[11];
+};
+
+/* Parse the `Refuse:` lines of vendor.pub. Returns a result code and sets `error`. */
+static int read_refusals(struct client *client, const char *text, licraft_error *error) {
+    static const char mark[] = "Refuse:";
+    size_t count = 0;
+    for (const char *at = text; (at = strstr(at, mark)); at++) count++;
+    if (count && !(client->refusals = calloc(count, sizeof *client->refusals)))
+        return set_error(error, LICRAFT_FAILED, "no memory for a client");
+    while ((text = strstr(text, mark))) {
+        struct refusal *entry = &client->refusals[client->refusal_count++];
+        char checked[32];
+        text += strlen(mark), text += strspn(text, " \t\r\n");
+        size_t size = strspn(text, ENTRY_CHARACTERS);
+        int is_dated = size == 27 && text[16] == ':';
+        memcpy(entry->last_day, is_dated ? text + 17 : ALWAYS_REFUSED, 10);
+        if (is_dated) format_date(DAY_S * (double)parse_date(entry->last_day), checked);
+        if (strspn(text, "0123456789abcdef") != 16 ||
+            (is_dated ? strcmp(checked, entry->last_day) != 0 : size != 16))
+            return set_error(error, LICRAFT_INVALID,
+                             "vendor_key: the line `Refuse: %.*s` is damaged",
+                             size < 40 ? (int)size : 40, text);
+        memcpy(entry->hash, text, 16);
+    }
+    return LICRAFT_OK;
+}
+
+/* Return the entry with the earliest last day for some text, or NULL. */
+static const struct refusal *find_refusal(const struct client *client, const char *text,
+                                          size_t size) {
+    const struct refusal *found = NULL, *entry = client->refusals;
+    unsigned char digest[32];
+    char hash[17];
+    sha256_of(text, size, digest), to_hex(digest, 8, hash);
+    for (; entry < client->refusals + client->refusal_count; entry++)
+        if (!memcmp(entry->hash, hash, 16) &&
+            (!found || strcmp(entry->last_day, found->last_day) < 0))
+            found = entry;
+    return found;
+}
+
+/* Return the entry of a license code, given as a JSON string, or NULL. */
+static const struct refusal *find_canceled(const struct client *client, const char *code) {
+    const struct refusal *found = NULL;
+    char *text = client->refusals && code ? malloc(strlen(code) + 1) : NULL;
+    if (text && json_string(code, text, strlen(code) + 1) && strrchr(text, '.'))
+        found = find_refusal(client, text, (size_t)(strrchr(text, '.') - text));
+    free(text);
+    return found;
+}
+
+/* Let a listed code expire early, by putting `expires` and `refusal` before its own fields in
+   `json`. Takes over `json`, and returns the text to use instead, or NULL if out of memory. */
+static char *apply_refusals(const struct client *client, const char *code, char *json) {
+    const char *fields = client->refusals ? json_validate(json) : NULL;
+    if (!fields || !json_first_key(fields)) return json;
+    const struct refusal *found = find_canceled(client, code);
+    const char *last_day = found ? found->last_day : NULL, *reason = "was canceled by the vendor";
+    char pool_key[2 * KEY_SIZE], expires[16];
+    struct text text = {0};
+    if (json_string(json_member(fields, "pool_key"), pool_key, sizeof pool_key) &&
+        (found = find_refusal(client, pool_key, strlen(pool_key))) &&
+        (!last_day || strcmp(found->last_day, last_day) < 0))
+        last_day = found->last_day, reason = "is for a pool key that the vendor has withdrawn";
+    json_string(json_member(fields, "expires"), expires, sizeof expires);
+    if (!last_day || (*expires && strcmp(expires, last_day) <= 0)) return json;
+    add_json(&text, "{'expires':?,'refusal':?,", last_day, reason), add(&text, fields + 1);
+    free(json);
+    return text.data;
+}
+
+/* Ask servers from now on to prove other codes than this one, if it is canceled and the nonce has
+   room. The caller does not hold the lock. */
+static void skip_if_canceled(struct client *client, const char *code) {
+    const struct refusal *found = find_canceled(client, code);
+    char item[SKIP_DIGITS + 2];
+    if (!found || parse_date(found->last_day) >= current_day()) return;
+    snprintf(item, sizeof item, ",%.*s", SKIP_DIGITS, found->hash);
+    lock();
+    size_t used = strlen("4..") + NONCE_SIZE + strlen(client->fingerprints);
+    if (!strstr(client->skipped_codes, item) &&
+        used + strlen(client->skipped_codes) + strlen(item) <= PROOF_NONCE_SIZE)
+        strcat(client->skipped_codes, item);
+    unlock();
+}
+
+
 /* ---- License proofs: see "Proofs" in docs/reference/http.rst ---- */
 
 #define TOLERANCE_DAYS 1 /* for time zones and clock errors */
@@ -5578,6 +5677,11 @@ static char *decode_signed(const char *value, const unsigned char *keys, int cou
     if (good && json_validate(content)) return content;
     free(content);
     return NULL;
+}
+
+/* Verify and decode a license code like `decode_signed`, and apply the vendor's list to it. */
+static char *decode_license(const struct client *client, const char *code) {
+    return apply_refusals(client, code, decode_signed(code, client->vendor_keys, client->keys));
 }
 
 /* Copy the text after the last dot of a license code, given as a JSON string, into SIGNATURE_SIZE
@@ -5758,6 +5862,10 @@ static int check_license_terms(const struct seat *seat, const char *license, con
     if (!json_string(json_member(license, "pool_key"), found, sizeof found) ||
         strcmp(found, seat->pool_key))
         return set_error(why, LICRAFT_NOT_PROVED, "its license code is not bound to this pool");
+    json_string(json_member(license, "expires"), found, sizeof found);
+    if (parse_date(found) < current_day() - TOLERANCE_DAYS &&
+        json_string(json_member(license, "refusal"), found, sizeof found))
+        return set_error(why, LICRAFT_NOT_PROVED, "its license code %s" WHOM_TO_ASK, found);
     if (!is_renewal && !is_valid_today(license))
         return set_error(why, LICRAFT_NOT_PROVED, "its license code has expired or not started");
     json_string(json_member(license, "version"), found, sizeof found);
@@ -5774,7 +5882,7 @@ static int check_license_terms(const struct seat *seat, const char *license, con
    so, copy them into the seat. Returns a result code and sets `why`. */
 static int verify_license(struct seat *seat, const char *code, const char *version,
                           const char *required, licraft_error *why) {
-    char *text = decode_signed(code, seat->client->vendor_keys, seat->client->keys);
+    char *text = decode_license(seat->client, code);
     const char *license = json_validate(text);
     int result = check_license_terms(seat, license, seat->feature, version, required, 0, why);
     if (!result) {
@@ -5800,8 +5908,9 @@ static int matches_payment(const struct seat *seat, const char *code) {
 static void find_renewed_day(const struct seat *seat, struct shown_codes shown, const char *code,
                              const char *version, const char *required, char *into) {
     const struct client *client = seat->client;
-    char feature[FEATURE_SIZE], later[16], *text = decode_signed(code, NULL, 0);
-    char *renewal = decode_signed(find_renewal(shown, code), client->vendor_keys, client->keys);
+    char feature[FEATURE_SIZE], later[16];
+    char *text = apply_refusals(client, code, decode_signed(code, NULL, 0));
+    char *renewal = decode_license(client, find_renewal(shown, code));
     json_string(json_member(json_validate(text), "feature"), feature, sizeof feature);
     json_string(json_member(json_validate(text), "expires"), into, sizeof later);
     json_string(json_member(json_validate(renewal), "expires"), later, sizeof later);
@@ -5825,7 +5934,7 @@ static void show_renewals(struct seat *seat, struct shown_codes shown, const cha
 /* Do the same as `verify_license` for all the codes that a response has for a seat. */
 static int verify_shown_codes(struct seat *seat, struct shown_codes shown, const char *version,
                               const char *required, licraft_error *why) {
-    char *text = decode_signed(shown.units_code, seat->client->vendor_keys, seat->client->keys);
+    char *text = decode_license(seat->client, shown.units_code);
     const char *units = json_validate(text);
     licraft_error fault;
     int result;
@@ -6603,11 +6712,14 @@ static int make_nonce(char *into) {
     return 1;
 }
 
-/* Create a nonce that requests a proof for one of the vendor's keys. */
+/* Create a nonce that requests a proof for one of the vendor's keys. This takes the lock. */
 static int make_proof_nonce(const struct client *client, char *into) {
     char random[NONCE_SIZE];
     if (!make_nonce(random)) return 0;
     snprintf(into, PROOF_NONCE_SIZE, "4.%s.%s", random, client->fingerprints);
+    lock();
+    strcat(into, client->skipped_codes);
+    unlock();
     return 1;
 }
 
@@ -7036,6 +7148,7 @@ struct acquire_request {
     licraft_error why;
     char reasons[REASONS_SIZE]; /* the errors from all servers that failed */
     int unproved, silent, reachable;
+    int skips_more; /* it was granted a canceled code, and its nonce now asks for another one */
     int was_queued; /* it has waited at the current URL until a timeout or a failure */
     /* A site's denial. While it has a code, the request goes only to the parent pool. */
     licraft_error referral;
@@ -7159,6 +7272,7 @@ static int verify_grant(const struct acquire_request *acquire, struct seat *seat
     seat->is_signed =
         verify_pool_signature(proof, seat->pool_key, acquire->nonce, seat->feature, &proved);
     free(proved.rows.data);
+    skip_if_canceled(seat->client, shown.code), skip_if_canceled(seat->client, shown.units_code);
     if (verify_shown_codes(seat, shown, acquire->version, acquire->required, why)) return why->code;
     if (!seat->is_signed)
         return set_error(why, LICRAFT_NOT_PROVED, "the licensed pool did not sign this response");
@@ -7250,6 +7364,22 @@ static int renew_after_wait(struct session *session, struct seat **seats, int co
     }
 }
 
+/* If the client has met a canceled code since it made the request's nonce, make a new one, and
+   check in the granted seats, which the next attempt may need. Returns whether that succeeded. */
+static int prepare_other_code(struct session *session, struct acquire_request *acquire,
+                              struct server *server, const char *granted) {
+    char nonce[PROOF_NONCE_SIZE], token[TOKEN_SIZE];
+    int good = make_proof_nonce(session->client, nonce) && strlen(nonce) > strlen(acquire->nonce);
+    if (good) strcpy(acquire->nonce, nonce);
+    for (int i = 0; good && granted && i < MAX_FEATURES; granted = json_next(granted), i++) {
+        json_string(json_member(granted, "token"), token, sizeof token);
+        char *body = build_checkin_body(token);
+        good = body && !check_in(session, server, body, RESPONSE_S, RESPONSE_S);
+        free(body);
+    }
+    return good;
+}
+
 /* Accept the seats that a server granted, or check them in if they cannot be used. */
 static enum outcome accept_grant(struct session *session, struct acquire_request *acquire,
                                  struct server *server, const struct response *response) {
@@ -7275,6 +7405,8 @@ static enum outcome accept_grant(struct session *session, struct acquire_request
         code =
             set_error(&acquire->why, LICRAFT_UNAVAILABLE,
                       "%s: granted seats after a wait, but then failed to renew them", server->url);
+    acquire->skips_more =
+        code == LICRAFT_NOT_PROVED && prepare_other_code(session, acquire, server, granted);
     lock();
     struct claim *claim = live_claim(acquire->claim);
     if (!code && !claim)
@@ -7282,7 +7414,7 @@ static enum outcome accept_grant(struct session *session, struct acquire_request
     if (code) {
         /* A renewal may have replaced the tokens. */
         for (int i = 0; renews && i < count; i++) queue_checkin(batch[i]);
-        if (!renews) check_in_granted(client, server, granted);
+        if (!renews && !acquire->skips_more) check_in_granted(client, server, granted);
         acquire->next_suffix = ++acquire->last_suffix; /* the checkin ends the old ID */
         free_seats(seats);
     } else {
@@ -7392,8 +7524,10 @@ static enum outcome request_seats(struct session *session, struct acquire_reques
     for (int was_broken = 0;;) {
         double slice_s = clamp(0, acquire->began + acquire->wait_s - clock_s(), SLICE_S);
         struct response response = {0};
+        acquire->skips_more = 0;
         enum outcome outcome =
             send_checkout(session, acquire, server, timeout_s, slice_s, &response);
+        if (acquire->skips_more) continue;
         acquire->was_queued |= response.was_lost;
         /* The server may have granted the seats. The request ID makes the retry idempotent. */
         if (response.broken && (response.was_lost || !was_broken++)) continue;
@@ -10139,6 +10273,7 @@ static int advance_trial(const char *name, double now_s, double length_s,
 enum cause {
     NO_CAUSE,
     UNSUPPORTED,
+    CANCELED_CODE,
     EXPIRED,
     NOT_STARTED,
     OTHER_TERMS,
@@ -10244,7 +10379,7 @@ static void read_plain_codes(struct license_search *search, const char *source, 
         if (other && (!code || (strcmp(code, other) && find_signer(search->client, other) >= 0)))
             free(code), code = other;
         else free(other);
-        char *json = decode_signed(code, NULL, 0);
+        char *json = apply_refusals(search->client, code, decode_signed(code, NULL, 0));
         struct finding *found =
             add_finding(search, source, is_named, json ? NO_CAUSE : DAMAGED,
                         "is damaged: a license code in it is incomplete or was changed");
@@ -10466,7 +10601,7 @@ static int verify_code(const struct client *client, struct finding *found) {
 static int has_unknown_fields(const struct finding *found) {
     static const char *const known[] = {"vendor",  "id",         "feature", "version", "count",
                                         "starts",  "expires",    "pool",    "options", "grace_days",
-                                        "machine", "trial_days", NULL};
+                                        "machine", "trial_days", "refusal", NULL};
     for (const char *name = json_first_key(found->json); name; name = json_next_key(name))
         if (index_of_word(known, name + 1, (size_t)(skip_string(name) - name - 2)) < 0) return 1;
     return code_field(found, "pool") != NULL;
@@ -10543,7 +10678,9 @@ static enum cause check_local_terms(const struct license_search *search,
     if (found->replacement)
         return set_error(why, REPLACED, "is replaced by %s", found->replacement->id);
     if (code_day(found, "expires", text, day) < day - TOLERANCE_DAYS)
-        return set_error(why, EXPIRED, "expired on %s", text);
+        return code_field(found, "refusal")
+                   ? set_error(why, CANCELED_CODE, "was canceled by the vendor")
+                   : set_error(why, EXPIRED, "expired on %s", text);
     if (code_day(found, "starts", text, day) > day + TOLERANCE_DAYS)
         return set_error(why, NOT_STARTED, "is not valid yet: it starts on %s", text);
     json_string(code_field(found, "version"), text, FEATURE_SIZE);
@@ -12086,6 +12223,7 @@ static int apply_settings(struct client *client, licraft_error *error) {
         return set_error(error, LICRAFT_INVALID,
                          "vendor_key: expected the text of vendor.pub, with at most %d keys",
                          MAX_KEYS);
+    if (client->proves && (code = read_refusals(client, given[VENDOR_KEY], error))) return code;
     if (given[CA_FILE] && !transport_check_ca(client))
         return set_error(error, LICRAFT_INVALID, "ca_file %s: cannot be read%s", given[CA_FILE],
                          ca_source);
@@ -12225,6 +12363,7 @@ static void destroy_client(struct client *client) {
     free(client->booking);
     free(client->directory);
     free(client->ca_pem);
+    free(client->refusals);
     cond_dispose(&client->changed);
     free(client);
 }

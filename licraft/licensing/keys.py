@@ -8,8 +8,9 @@ message or a repr.
 import hashlib
 import os
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
+from datetime import date
 from itertools import chain, repeat
 from pathlib import Path
 
@@ -18,6 +19,7 @@ from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey, Ed25519PublicKey
 
 from licraft.errors import LicenseError, TextError
+from licraft.schema.refusal_list import ENTRY, MAX_KEY_FILE_BYTES, format_refusals, parse_refusals
 from licraft.util.atomic_files import write_atomically
 from licraft.util.file_kinds import FileKind, explain_wrong_file
 from licraft.util.portable.durability import sync_file
@@ -26,7 +28,6 @@ from licraft.util.text_input import decode_text, extract_pem, read_bytes
 
 PRIVATE_NAME = "vendor.key"
 PUBLIC_NAME = "vendor.pub"
-MAX_KEY_FILE_BYTES = 16 * 1024
 MIN_PASSPHRASE_CHARS = 8
 MAX_PASSPHRASE_CHARS = 1024
 
@@ -36,6 +37,7 @@ _UPDATES_OR_END = re.compile(
     r"^[>#\s]*Updates:\s*<?(?P<url>[^\s<>]+)|END\s+PUBLIC\s+KEY", re.IGNORECASE | re.MULTILINE
 )
 _UPDATES_LINE = re.compile(r"(?im)^[>#\t ]*Updates:.*\n?")
+_REFUSAL_LINE = re.compile(rf"{ENTRY.pattern}\n?", ENTRY.flags)
 _BEGIN_LINE = re.compile(r"(?m)^(?=[^\w\n]*BEGIN\s+PUBLIC\s+KEY)")
 _PRIVATE_NOTE = """\
 licraft vendor key {fingerprint}: PRIVATE{locked}.
@@ -240,7 +242,33 @@ def write_updates_url(path: Path, url: str) -> None:
     parts = _BEGIN_LINE.split(_UPDATES_LINE.sub("", text))
     text = f"Updates: {url}\n".join(parts)
     if len(parts) != len(keys) + 1:  # The file has lost its line breaks.
-        text = "\n".join(map(public_text, keys))
+        text = format_refusals(load_refusals(path)) + "\n".join(map(public_text, keys))
+    write_public_file(path, text)
+
+
+def load_refusals(path: Path) -> dict[str, date]:
+    """Return the list in a public key file. Raises LicenseError."""
+    load_public_keys(path)
+    try:
+        return parse_refusals(_read_whole_key_file(path, FileKind.VENDOR_PUBLIC_KEY))
+    except TextError as error:
+        raise LicenseError(f"{path}: {error}") from None
+
+
+def replace_refusals(path: Path, refusals: Mapping[str, date]) -> str:
+    """Return the text of a public key file with another list.
+
+    The list precedes the keys, so that a truncated file does not pass for a shorter list.
+    """
+    text = _REFUSAL_LINE.sub("", _read_whole_key_file(path, FileKind.VENDOR_PUBLIC_KEY))
+    start = match.start() if (match := _BEGIN_LINE.search(text)) else 0
+    return text[:start] + format_refusals(refusals) + text[start:]
+
+
+def write_public_file(path: Path, text: str) -> None:
+    """Replace a public key file. Raises LicenseError."""
+    if len(text.encode()) > MAX_KEY_FILE_BYTES:
+        raise LicenseError(f"{path} would exceed {MAX_KEY_FILE_BYTES >> 20} MiB: remove entries")
     try:
         write_atomically(path.resolve(), text.encode(), 0o644)
     except OSError as error:

@@ -219,7 +219,7 @@ class SalesHistory:
         cancellation of a code that could still be used.
         """
         sales = self.list_sales(customer)
-        usable = [sale for sale in sales if not _is_grace_over(sale, self.today)]
+        usable = [sale for sale in sales if not is_grace_over(sale, self.today)]
         gone = {sale for sale in sales if sale.code in self.canceled or self._has_moved(sale)}
         first = (sale for sale in usable if sale not in gone)
         needed = set(_walk_replacement_chain(first, self.find_replacement_sales)) - gone
@@ -941,7 +941,8 @@ def _binding(sale: Sale) -> str | None:
     return sale.code.machine or sale.code.pool_key
 
 
-def _is_grace_over(sale: Sale, today: date) -> bool:
+def is_grace_over(sale: Sale, today: date) -> bool:
+    """Return whether a code has expired even for applications that are already running."""
     grace_days = DEFAULT_GRACE_DAYS if sale.code.grace_days is None else sale.code.grace_days
     return (today - _expiry_date(sale)).days > grace_days + 1  # Clients tolerate one more day.
 

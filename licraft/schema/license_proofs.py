@@ -168,7 +168,8 @@ def proof_version(nonce: str) -> int:
 def parse_vendor_fingerprints(nonce: str) -> tuple[str, ...]:
     """Return the vendor key fingerprints that a client put in its license proof nonce.
 
-    Nonces from the first licraft releases have none.
+    Nonces from the first licraft releases have none. The start of the hash of each canceled code
+    that the client has met follows them, as in `refusal_list`.
 
     Extra parts are ignored, because later releases may add some.
     """

@@ -53,6 +53,7 @@ SITE = f"{SITES}a_site_is_managed_from_its_first_lease_to_its_removal"
 ROTATION = "integration/security/test_deploy_renew_token.py::test_"
 SALES = "unit/cli/licenses/test_vendor_inheritance.py::test_"
 PRODUCTS = "unit/activation/test_activation_guards.py::test_"
+REFUSALS = "unit/cli/licenses/test_vendor_refuse.py::test_"
 ORDERS = "unit/activation/test_activation_orders.py::test_"
 
 EDITS = Refuses(
@@ -413,6 +414,10 @@ RISKS = {
     "vendor move": [Safe("moves the named sale to the named pool or machine")],
     "vendor publish": [Safe("rewrites the pools' update files from the register")],
     "vendor record": [Safe("adds to the register")],
+    "vendor refuse": [
+        Refuses("lock out a paying customer", "--yes", f"{REFUSALS}a_leaked_pool_key"),
+        Refuses("outgrow older servers", "--yes", f"{REFUSALS}a_list_beyond_the_old_limit"),
+    ],
     "vendor reissue": [Safe("signs the same terms with the named key")],
     "vendor renew": [RENEWED_TERMS],
     "vendor sign": [UNBOUND, MOVED_TERMS, RENEWED_OPTIONS],

@@ -173,6 +173,8 @@ enum lock_access { MUST_BE_WRITABLE, MAY_BE_READ_ONLY };
 
 #include "server_watch.c"
 
+#include "refusals.c"
+
 #include "proofs.c"
 
 #include "handles.c"

@@ -39,6 +39,7 @@ struct acquire_request {
     licraft_error why;
     char reasons[REASONS_SIZE]; /* the errors from all servers that failed */
     int unproved, silent, reachable;
+    int skips_more; /* it was granted a canceled code, and its nonce now asks for another one */
     int was_queued; /* it has waited at the current URL until a timeout or a failure */
     /* A site's denial. While it has a code, the request goes only to the parent pool. */
     licraft_error referral;
@@ -162,6 +163,7 @@ static int verify_grant(const struct acquire_request *acquire, struct seat *seat
     seat->is_signed =
         verify_pool_signature(proof, seat->pool_key, acquire->nonce, seat->feature, &proved);
     free(proved.rows.data);
+    skip_if_canceled(seat->client, shown.code), skip_if_canceled(seat->client, shown.units_code);
     if (verify_shown_codes(seat, shown, acquire->version, acquire->required, why)) return why->code;
     if (!seat->is_signed)
         return set_error(why, LICRAFT_NOT_PROVED, "the licensed pool did not sign this response");
@@ -253,6 +255,22 @@ static int renew_after_wait(struct session *session, struct seat **seats, int co
     }
 }
 
+/* If the client has met a canceled code since it made the request's nonce, make a new one, and
+   check in the granted seats, which the next attempt may need. Returns whether that succeeded. */
+static int prepare_other_code(struct session *session, struct acquire_request *acquire,
+                              struct server *server, const char *granted) {
+    char nonce[PROOF_NONCE_SIZE], token[TOKEN_SIZE];
+    int good = make_proof_nonce(session->client, nonce) && strlen(nonce) > strlen(acquire->nonce);
+    if (good) strcpy(acquire->nonce, nonce);
+    for (int i = 0; good && granted && i < MAX_FEATURES; granted = json_next(granted), i++) {
+        json_string(json_member(granted, "token"), token, sizeof token);
+        char *body = build_checkin_body(token);
+        good = body && !check_in(session, server, body, RESPONSE_S, RESPONSE_S);
+        free(body);
+    }
+    return good;
+}
+
 /* Accept the seats that a server granted, or check them in if they cannot be used. */
 static enum outcome accept_grant(struct session *session, struct acquire_request *acquire,
                                  struct server *server, const struct response *response) {
@@ -278,6 +296,8 @@ static enum outcome accept_grant(struct session *session, struct acquire_request
         code =
             set_error(&acquire->why, LICRAFT_UNAVAILABLE,
                       "%s: granted seats after a wait, but then failed to renew them", server->url);
+    acquire->skips_more =
+        code == LICRAFT_NOT_PROVED && prepare_other_code(session, acquire, server, granted);
     lock();
     struct claim *claim = live_claim(acquire->claim);
     if (!code && !claim)
@@ -285,7 +305,7 @@ static enum outcome accept_grant(struct session *session, struct acquire_request
     if (code) {
         /* A renewal may have replaced the tokens. */
         for (int i = 0; renews && i < count; i++) queue_checkin(batch[i]);
-        if (!renews) check_in_granted(client, server, granted);
+        if (!renews && !acquire->skips_more) check_in_granted(client, server, granted);
         acquire->next_suffix = ++acquire->last_suffix; /* the checkin ends the old ID */
         free_seats(seats);
     } else {
@@ -395,8 +415,10 @@ static enum outcome request_seats(struct session *session, struct acquire_reques
     for (int was_broken = 0;;) {
         double slice_s = clamp(0, acquire->began + acquire->wait_s - clock_s(), SLICE_S);
         struct response response = {0};
+        acquire->skips_more = 0;
         enum outcome outcome =
             send_checkout(session, acquire, server, timeout_s, slice_s, &response);
+        if (acquire->skips_more) continue;
         acquire->was_queued |= response.was_lost;
         /* The server may have granted the seats. The request ID makes the retry idempotent. */
         if (response.broken && (response.was_lost || !was_broken++)) continue;

@@ -255,6 +255,7 @@ struct client {
     double checked_at, awake_s; /* the clock readings of the last check for a sleep */
     double woke_at;             /* the end of the machine's last sleep */
     unsigned long long random_state;
+    char skipped_codes[PROOF_NONCE_SIZE]; /* the end of each proof nonce; it only grows */
     licraft_error failure; /* a settings error, which makes every request fail */
     /* The remaining members do not change after the client starts. */
     char *given[SETTINGS];
@@ -273,6 +274,8 @@ struct client {
     int by_hand, proves, keys;
     unsigned char vendor_keys[32 * MAX_KEYS];
     char fingerprints[17 * MAX_KEYS + 1];
+    struct refusal *refusals;
+    size_t refusal_count;
     void (*on_lost)(licraft_seat *, const licraft_error *, void *);
     void *context;
 };

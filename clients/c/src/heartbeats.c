@@ -249,11 +249,14 @@ static int make_nonce(char *into) {
     return 1;
 }
 
-/* Create a nonce that requests a proof for one of the vendor's keys. */
+/* Create a nonce that requests a proof for one of the vendor's keys. This takes the lock. */
 static int make_proof_nonce(const struct client *client, char *into) {
     char random[NONCE_SIZE];
     if (!make_nonce(random)) return 0;
     snprintf(into, PROOF_NONCE_SIZE, "4.%s.%s", random, client->fingerprints);
+    lock();
+    strcat(into, client->skipped_codes);
+    unlock();
     return 1;
 }
 

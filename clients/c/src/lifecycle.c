@@ -111,6 +111,7 @@ static void destroy_client(struct client *client) {
     free(client->booking);
     free(client->directory);
     free(client->ca_pem);
+    free(client->refusals);
     cond_dispose(&client->changed);
     free(client);
 }

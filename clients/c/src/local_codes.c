@@ -20,7 +20,7 @@ static int verify_code(const struct client *client, struct finding *found) {
 static int has_unknown_fields(const struct finding *found) {
     static const char *const known[] = {"vendor",  "id",         "feature", "version", "count",
                                         "starts",  "expires",    "pool",    "options", "grace_days",
-                                        "machine", "trial_days", NULL};
+                                        "machine", "trial_days", "refusal", NULL};
     for (const char *name = json_first_key(found->json); name; name = json_next_key(name))
         if (index_of_word(known, name + 1, (size_t)(skip_string(name) - name - 2)) < 0) return 1;
     return code_field(found, "pool") != NULL;
@@ -97,7 +97,9 @@ static enum cause check_local_terms(const struct license_search *search,
     if (found->replacement)
         return set_error(why, REPLACED, "is replaced by %s", found->replacement->id);
     if (code_day(found, "expires", text, day) < day - TOLERANCE_DAYS)
-        return set_error(why, EXPIRED, "expired on %s", text);
+        return code_field(found, "refusal")
+                   ? set_error(why, CANCELED_CODE, "was canceled by the vendor")
+                   : set_error(why, EXPIRED, "expired on %s", text);
     if (code_day(found, "starts", text, day) > day + TOLERANCE_DAYS)
         return set_error(why, NOT_STARTED, "is not valid yet: it starts on %s", text);
     json_string(code_field(found, "version"), text, FEATURE_SIZE);

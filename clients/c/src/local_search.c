@@ -6,6 +6,7 @@
 enum cause {
     NO_CAUSE,
     UNSUPPORTED,
+    CANCELED_CODE,
     EXPIRED,
     NOT_STARTED,
     OTHER_TERMS,
@@ -111,7 +112,7 @@ static void read_plain_codes(struct license_search *search, const char *source, 
         if (other && (!code || (strcmp(code, other) && find_signer(search->client, other) >= 0)))
             free(code), code = other;
         else free(other);
-        char *json = decode_signed(code, NULL, 0);
+        char *json = apply_refusals(search->client, code, decode_signed(code, NULL, 0));
         struct finding *found =
             add_finding(search, source, is_named, json ? NO_CAUSE : DAMAGED,
                         "is damaged: a license code in it is incomplete or was changed");

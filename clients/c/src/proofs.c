@@ -97,6 +97,11 @@ static char *decode_signed(const char *value, const unsigned char *keys, int cou
     return NULL;
 }
 
+/* Verify and decode a license code like `decode_signed`, and apply the vendor's list to it. */
+static char *decode_license(const struct client *client, const char *code) {
+    return apply_refusals(client, code, decode_signed(code, client->vendor_keys, client->keys));
+}
+
 /* Copy the text after the last dot of a license code, given as a JSON string, into SIGNATURE_SIZE
    bytes. It is empty if `code` is NULL. */
 static const char *copy_code_signature(const char *code, char *into) {
@@ -275,6 +280,10 @@ static int check_license_terms(const struct seat *seat, const char *license, con
     if (!json_string(json_member(license, "pool_key"), found, sizeof found) ||
         strcmp(found, seat->pool_key))
         return set_error(why, LICRAFT_NOT_PROVED, "its license code is not bound to this pool");
+    json_string(json_member(license, "expires"), found, sizeof found);
+    if (parse_date(found) < current_day() - TOLERANCE_DAYS &&
+        json_string(json_member(license, "refusal"), found, sizeof found))
+        return set_error(why, LICRAFT_NOT_PROVED, "its license code %s" WHOM_TO_ASK, found);
     if (!is_renewal && !is_valid_today(license))
         return set_error(why, LICRAFT_NOT_PROVED, "its license code has expired or not started");
     json_string(json_member(license, "version"), found, sizeof found);
@@ -291,7 +300,7 @@ static int check_license_terms(const struct seat *seat, const char *license, con
    so, copy them into the seat. Returns a result code and sets `why`. */
 static int verify_license(struct seat *seat, const char *code, const char *version,
                           const char *required, licraft_error *why) {
-    char *text = decode_signed(code, seat->client->vendor_keys, seat->client->keys);
+    char *text = decode_license(seat->client, code);
     const char *license = json_validate(text);
     int result = check_license_terms(seat, license, seat->feature, version, required, 0, why);
     if (!result) {
@@ -317,8 +326,9 @@ static int matches_payment(const struct seat *seat, const char *code) {
 static void find_renewed_day(const struct seat *seat, struct shown_codes shown, const char *code,
                              const char *version, const char *required, char *into) {
     const struct client *client = seat->client;
-    char feature[FEATURE_SIZE], later[16], *text = decode_signed(code, NULL, 0);
-    char *renewal = decode_signed(find_renewal(shown, code), client->vendor_keys, client->keys);
+    char feature[FEATURE_SIZE], later[16];
+    char *text = apply_refusals(client, code, decode_signed(code, NULL, 0));
+    char *renewal = decode_license(client, find_renewal(shown, code));
     json_string(json_member(json_validate(text), "feature"), feature, sizeof feature);
     json_string(json_member(json_validate(text), "expires"), into, sizeof later);
     json_string(json_member(json_validate(renewal), "expires"), later, sizeof later);
@@ -342,7 +352,7 @@ static void show_renewals(struct seat *seat, struct shown_codes shown, const cha
 /* Do the same as `verify_license` for all the codes that a response has for a seat. */
 static int verify_shown_codes(struct seat *seat, struct shown_codes shown, const char *version,
                               const char *required, licraft_error *why) {
-    char *text = decode_signed(shown.units_code, seat->client->vendor_keys, seat->client->keys);
+    char *text = decode_license(seat->client, shown.units_code);
     const char *units = json_validate(text);
     licraft_error fault;
     int result;

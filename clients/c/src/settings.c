@@ -111,6 +111,7 @@ static int apply_settings(struct client *client, licraft_error *error) {
         return set_error(error, LICRAFT_INVALID,
                          "vendor_key: expected the text of vendor.pub, with at most %d keys",
                          MAX_KEYS);
+    if (client->proves && (code = read_refusals(client, given[VENDOR_KEY], error))) return code;
     if (given[CA_FILE] && !transport_check_ca(client))
         return set_error(error, LICRAFT_INVALID, "ca_file %s: cannot be read%s", given[CA_FILE],
                          ca_source);

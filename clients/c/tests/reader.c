@@ -189,6 +189,8 @@ static void read_everything(struct client *client, struct seat *seat, const char
     if (job) find_granted(&job->acquire, response.body);
     free_job(job);
     read_vendor_keys(client, text);
+    read_refusals(client, text, &why);
+    free(client->refusals), client->refusals = NULL, client->refusal_count = 0;
     verify_site_delegation(json_member(response.body, "proof"), "cad", key);
     read_servers(client->routes, text, &why);
     read_token(client->routes, text, &why);

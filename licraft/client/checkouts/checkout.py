@@ -376,9 +376,12 @@ class CheckoutRequester:
                         continue
                     return None
                 if not isinstance(granted, LicraftError):
-                    return await self._accept_grant(
-                        pending, url, extract_checkouts(granted), outcome.sent_at
-                    )
+                    nonce = server.assigned_request.nonce or ""
+                    seats = extract_checkouts(granted)
+                    holds = await self._accept_grant(pending, url, seats, outcome.sent_at)
+                    if holds or not (self._verifier and self._verifier.skips_more_than(nonce)):
+                        return holds
+                    continue  # The pool may have a valid code beside the canceled one.
                 server.account_for_seats()
                 if isinstance(granted, Denied) and granted.use_parent:
                     selector.update_server_list(extract_server_list(outcome), url)
@@ -460,7 +463,10 @@ class CheckoutRequester:
                     request.nonce or "", each, request_id=request.id, required=required
                 )
             ):
-                self._reject_grant(pending, granted, RetryableFailure(url, fault, NOT_PROVED))
+                failure = RetryableFailure(url, fault, NOT_PROVED)
+                checkin = self._reject_grant(pending, granted, failure)
+                if checkin and verifier.skips_more_than(request.nonce or ""):
+                    await asyncio.wait([checkin])  # The next request may need these seats.
                 return None
         if granted:
             self._server_selector.update_server_list(granted[0].servers, url)
@@ -492,10 +498,11 @@ class CheckoutRequester:
 
     def _reject_grant(
         self, pending: PendingCheckout, granted: list[Authorization], failure: RetryableFailure
-    ) -> None:
-        """Check in seats that the application cannot use, and record why."""
-        self._checkout_manager.check_in_in_background([each.token for each in granted], failure.url)
+    ) -> asyncio.Task[Any] | None:
+        """Start to check in seats that the application cannot use, and record why."""
         pending.reject_grant(failure)
+        tokens = [each.token for each in granted]
+        return self._checkout_manager.check_in_in_background(tokens, failure.url)
 
     async def _send_and_watch_for_hang(
         self, url: str, attempt: _CheckoutAttempt, gate: SingleServerLatch

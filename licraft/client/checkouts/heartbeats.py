@@ -209,7 +209,7 @@ class HeartbeatSender:
         *,
         client_id: str,
         chance: Callable[[], float],
-        give_back: Callable[[Sequence[str], str], None],
+        give_back: Callable[[Sequence[str], str], object],
         verifier: LicenseProofVerifier | None = None,
         confirm_loss: Callable[[HeldCheckout, str], None] | None = None,
     ) -> None:

@@ -269,7 +269,9 @@ class CheckoutManager:
         finally:
             await end([doing, closing])
 
-    def check_in_in_background(self, tokens: Sequence[str], owner_url: str) -> None:
+    def check_in_in_background(
+        self, tokens: Sequence[str], owner_url: str
+    ) -> asyncio.Task[Any] | None:
         """Check in unwanted checkouts, given by their tokens, without waiting for the result.
 
         A token is skipped if the application still holds its checkout. That can happen because a
@@ -280,8 +282,8 @@ class CheckoutManager:
             for checkout in self._renewals
             if not checkout.current_validity().has_ended
         }
-        if unused := [token for token in tokens if token not in kept]:
-            self.run_in_background(self.check_in(unused, owner_url))
+        unused = [token for token in tokens if token not in kept]
+        return self.run_in_background(self.check_in(unused, owner_url)) if unused else None
 
     def _confirm_loss(self, checkout: HeldCheckout, url: str) -> None:
         """Check in a checkout that the server at `url` has ended, so that it frees the seats."""

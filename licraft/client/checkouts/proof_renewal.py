@@ -50,7 +50,7 @@ class ProofRenewer:
         server_selector: ServerSelector,
         clock: Clock,
         verifier: LicenseProofVerifier,
-        check_in: Callable[[Sequence[str], str], None],
+        check_in: Callable[[Sequence[str], str], object],
         read_timeout_s: float,
     ) -> None:
         self._transport = transport

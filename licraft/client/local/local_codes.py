@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from datetime import UTC, date, datetime, timedelta
 from functools import lru_cache
 from typing import Any, Protocol
@@ -45,6 +45,10 @@ class VendorKeys(Protocol):
     @property
     def find_signer(self) -> Callable[[str], str | None]:
         """A function that returns the fingerprint of the key that signed a code, or None."""
+
+    @property
+    def refusals(self) -> Mapping[str, date]:
+        """The last valid day of each canceled code, by its hash."""
 
     def has_key(self, fingerprint: str) -> bool:
         """Return whether one of the keys has this fingerprint."""
@@ -211,7 +215,8 @@ class LicenseSearch:
             if len(parsed) > 1:  # Only the signature tells what a long dash stands for.
                 parsed = [code for code in parsed if self._keys.find_signer(code.text)] or parsed
             if parsed:
-                self._codes.append(_FoundCode(source, parsed[0]))
+                terms = parsed[0].terms.apply_refusals(parsed[0].text, self._keys.refusals)
+                self._codes.append(_FoundCode(source, replace(parsed[0], terms=terms)))
             else:
                 report("damaged", "is damaged: a license code in it is incomplete or was changed")
         return None
@@ -287,6 +292,8 @@ class LicenseSearch:
         """Return why a code does not permit the request on `day`, or None if it does."""
         terms = found_code.terms
         if violation := terms.find_violation(self._required, day):
+            if violation == terms.refusal:
+                return found_code.describe("canceled", violation)
             if violation.startswith("starts"):
                 return found_code.describe("not_started", f"is not valid yet: it {violation}")
             cause = "expired" if violation.startswith("expired") else "other_terms"

@@ -17,9 +17,9 @@ MAX_MESSAGE_BYTES = 499
 _MAX_PATH_BYTES = 110
 _MAX_NAME_BYTES = 64
 _CAUSES = (
-    *("unsupported", "expired", "not_started", "other_terms", "damaged", "other_vendor"),
-    *("unreadable", "clock_set_back", "trial_not_saved", "trial_ended", "replaced"),
-    *("other_machine", "pool_license", "other_feature", "no_license"),
+    *("unsupported", "canceled", "expired", "not_started", "other_terms", "damaged"),
+    *("other_vendor", "unreadable", "clock_set_back", "trial_not_saved", "trial_ended"),
+    *("replaced", "other_machine", "pool_license", "other_feature", "no_license"),
 )
 """The causes of a problem, starting with the one that most likely explains the failure."""
 

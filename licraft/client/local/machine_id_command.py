@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+from datetime import date
 
 from licraft.client.local.local_codes import (
     LicenseSearch,
@@ -40,6 +41,9 @@ def print_machine_id() -> int:
 
 class _AnyVendor:
     """Accepts each code as signed by the key that it names."""
+
+    def __init__(self) -> None:
+        self.refusals: dict[str, date] = {}
 
     def find_signer(self, text: str) -> str | None:
         code = parse_code(text)

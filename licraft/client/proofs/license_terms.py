@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 from collections.abc import Mapping, Sequence
 from datetime import UTC, date, datetime, timedelta
+from typing import Self
 
 from msgspec import UNSET, Struct, UnsetType, structs
 
@@ -13,6 +14,7 @@ from licraft.errors import InvalidRequest, NotLicensed
 from licraft.schema.checkouts import Authorization
 from licraft.schema.fields import MAX_REQUIRED_OPTIONS
 from licraft.schema.license_proofs import DEFAULT_GRACE_DAYS
+from licraft.schema.refusal_list import hash_code, hash_pool_key
 from licraft.util.value_parsing import parse_duration
 
 TOLERANCE = timedelta(days=1)
@@ -82,6 +84,8 @@ class LicenseTerms(Struct):
     paid_with: str | None = None
     renewed_until: date | UnsetType | None = UNSET
     """Not part of the code: the last day of its renewal or activation key. It is only shown."""
+    refusal: str = ""
+    """Not part of the code: why the vendor's list has brought `expires` forward."""
 
     @property
     def last_day(self) -> date | None:
@@ -129,6 +133,18 @@ class LicenseTerms(Struct):
             max_ttl=min(filter(None, (self.max_ttl, units.max_ttl)), default=None),
         ).with_last_day(min(filter(None, (self.last_day, units.last_day)), default=None))
 
+    def apply_refusals(self, code: str, refusals: Mapping[str, date]) -> Self:
+        """Return the terms of `code`, which expire early if the vendor's list has an entry."""
+        terms = self
+        entries = {hash_code(code): "was canceled by the vendor"} if refusals else {}
+        if refusals and self.pool_key:
+            reason = "is for a pool key that the vendor has withdrawn"
+            entries[hash_pool_key(self.pool_key)] = reason
+        for name, reason in entries.items():
+            if refusals.get(name, date.max) < (terms.expires or date.max):
+                terms = structs.replace(terms, expires=refusals[name], refusal=reason)
+        return terms
+
     def clamp_ttl(self, ttl_s: float) -> float:
         """Return `ttl_s`, or the vendor's limit if that is lower."""
         return ttl_s if self.max_ttl is None else min(ttl_s, self.max_ttl)
@@ -145,7 +161,7 @@ class LicenseTerms(Struct):
         """Return why the code does not permit a checkout on `day`, or None if it does."""
         # Subtract the dates, because adding a day to `date.max` would raise OverflowError.
         if self.expires is not None and day - self.expires > TOLERANCE:
-            return f"expired on {self.expires}"
+            return self.refusal or f"expired on {self.expires}"
         if self.starts is not None and self.starts - day > TOLERANCE:
             return f"starts on {self.starts}"
         if not covers_version(self.version or None, required.version or None):

@@ -17,6 +17,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from datetime import date
 from functools import lru_cache, partial
+from itertools import chain, starmap
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -32,6 +33,7 @@ from licraft.client.proofs.license_terms import (
 from licraft.errors import InvalidRequest, TextError
 from licraft.schema.checkouts import Authorization, HeartbeatAnswer, HeartbeatResult
 from licraft.schema.license_proofs import MAX_TRUSTED_KEYS, Proof, build_proof_nonce, proof_text
+from licraft.schema.refusal_list import MAX_KEY_FILE_BYTES, SKIP_DIGITS, hash_code, parse_refusals
 from licraft.util.base64url import decode_base64url
 from licraft.util.value_parsing import format_duration
 
@@ -52,7 +54,8 @@ During key rotation, pass both keys, as a list or concatenated in one string.
 
 _PEM_MARKER = "PUBLIC KEY-----"
 _PEM_END_LINE = "-----END PUBLIC KEY-----\n"
-_MAX_KEY_BYTES = 16 * 1024
+_MAX_NONCE_CHARS = 128
+_WHOM_TO_ASK = "ask your license administrator or the vendor for a current license"
 _MAX_CACHE_ENTRIES = 64
 _RENEWED_STATUSES = ("renewed", "adopted", "converted")
 
@@ -79,7 +82,14 @@ class LicenseProofVerifier:
     def __init__(self, vendor_key: str | Path | Sequence[str | Path]) -> None:
         """Load the vendor's public keys. Raises InvalidRequest if any key is invalid."""
         given = [vendor_key] if isinstance(vendor_key, (str, Path)) else list(vendor_key)
-        self._vendor_keys = {name: key for one in given for name, key in _load_vendor_keys(one)}
+        files = dict(map(_read_key_text, given))
+        self._vendor_keys = dict(chain.from_iterable(starmap(_load_vendor_keys, files.items())))
+        try:
+            self.refusals = parse_refusals("\n".join(files))
+            """The last valid day of each canceled code and leaked pool key, by its hash."""
+        except TextError as error:
+            raise InvalidRequest(f"vendor_key: {error}", "invalid_request") from None
+        self._skipped_codes = ""  # The end of each nonce. It only grows, so that retries end.
         if not 1 <= len(self._vendor_keys) <= MAX_TRUSTED_KEYS:
             found = (
                 f"vendor_key: expected 1 to {MAX_TRUSTED_KEYS} keys, found {len(self._vendor_keys)}"
@@ -106,6 +116,7 @@ class LicenseProofVerifier:
         nonce = self._pending_nonces.get(request) if request else None
         if nonce is None:
             nonce = build_proof_nonce(secrets.token_urlsafe(16), self._vendor_keys)
+            nonce += self._skipped_codes
             if request:
                 _store_in_cache(self._pending_nonces, request, nonce)
         return nonce
@@ -113,6 +124,18 @@ class LicenseProofVerifier:
     def discard_nonce(self, request: str) -> None:
         """Forget the nonce stored under the key `request`, so that the next one is new."""
         self._pending_nonces.pop(request, None)
+
+    def skips_more_than(self, nonce: str) -> bool:
+        """Return whether a new nonce would ask to skip a canceled code that `nonce` does not."""
+        return not nonce.endswith(self._skipped_codes)
+
+    def _skip_if_canceled(self, code: str, day: date) -> None:
+        """Ask servers from now on to prove other codes than this one, if the nonce has room."""
+        name = hash_code(code)
+        item = f",{name[:SKIP_DIGITS]}"
+        is_new = self.refusals.get(name, date.max) < day and item not in self._skipped_codes
+        if is_new and len(self.make_nonce() + item) <= _MAX_NONCE_CHARS:
+            self._skipped_codes += item
 
     def verify_checkout(
         self,
@@ -289,6 +312,8 @@ class LicenseProofVerifier:
         self, proof: Proof, text: str, feature: str, day: date, required: RequiredTerms
     ) -> LicenseTerms:
         """Verify a code in a proof. Its renewal counts if that would permit the checkout too."""
+        if self._verify_license_code_signature(text).refusal:
+            self._skip_if_canceled(text, day)
         code = self._verify_license(text, feature, proof.pool_key, day, required)
         renewal = proof.renewals.get(text.rpartition(".")[2]) if proof.renewals else None
         if renewal and code.expires:
@@ -311,7 +336,8 @@ class LicenseProofVerifier:
         if code.pool_key is None or code.pool_key != pool_key:
             raise _InvalidProof("its license code is not bound to this pool's key")
         if violation := code.find_violation(required, day):
-            raise _InvalidProof(f"its license code {violation}")
+            advice = f": {_WHOM_TO_ASK}" if violation == code.refusal else ""
+            raise _InvalidProof(f"its license code {violation}{advice}")
         return code
 
     def _verify_license_code_signature(self, code: str) -> LicenseTerms:
@@ -329,6 +355,7 @@ class LicenseProofVerifier:
             payload = msgspec.json.decode(_decode_base64url(content), type=LicenseTerms)
         except (msgspec.DecodeError, UnicodeDecodeError):
             raise _InvalidProof("its license code cannot be read") from None
+        payload = payload.apply_refusals(code, self.refusals)
         _store_in_cache(self._verified_codes, code, payload)
         return payload
 
@@ -358,8 +385,22 @@ def _store_in_cache(cache: dict[str, Any], name: str, value: object) -> None:
         del cache[next(iter(cache))]
 
 
-def _load_vendor_keys(vendor_key: str | Path) -> Iterator[tuple[str, Ed25519PublicKey]]:
-    """Yield the fingerprint and public key of each PEM block in a string or file."""
+def _read_key_text(vendor_key: str | Path) -> tuple[str, str]:
+    """Return the text of a string or file with vendor keys, and its name for error messages."""
+    from licraft.util.text_input import decode_text, read_bytes
+
+    if isinstance(vendor_key, str) and _PEM_MARKER in vendor_key:
+        return vendor_key, "vendor_key"
+    try:
+        content = read_bytes(Path(vendor_key), MAX_KEY_FILE_BYTES)
+        text = decode_text(content, str(vendor_key), MAX_KEY_FILE_BYTES, "replace")
+    except (TextError, ValueError) as error:
+        raise InvalidRequest(f"vendor_key {error}", "invalid_request") from None
+    return text, f"vendor_key {vendor_key}"
+
+
+def _load_vendor_keys(text: str, named: str) -> Iterator[tuple[str, Ed25519PublicKey]]:
+    """Yield the fingerprint and public key of each PEM block in a text."""
     try:
         from cryptography.exceptions import UnsupportedAlgorithm
         from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PublicKey
@@ -367,17 +408,9 @@ def _load_vendor_keys(vendor_key: str | Path) -> Iterator[tuple[str, Ed25519Publ
     except Exception as error:  # A native library can fail to load with any error.
         raise InvalidRequest(_describe_import_error(error), "invalid_request") from error
 
-    from licraft.util.text_input import extract_pem, read_pem
+    from licraft.util.text_input import extract_pem
 
-    named = "vendor_key"
-    if isinstance(vendor_key, str) and _PEM_MARKER in vendor_key:
-        text = extract_pem(vendor_key)
-    else:
-        named = f"vendor_key {vendor_key}"
-        try:
-            text = read_pem(Path(vendor_key), _MAX_KEY_BYTES)
-        except (TextError, ValueError) as error:
-            raise InvalidRequest(f"vendor_key {error}", "invalid_request") from None
+    text = extract_pem(text)
     for block in text.split(_PEM_END_LINE)[:-1] or [text]:
         try:
             key = load_pem_public_key((block + _PEM_END_LINE).encode())

@@ -21,6 +21,7 @@ from licraft.core.pool.state import PoolState
 from licraft.licensing.codes import vendor_of
 from licraft.licensing.keys import VendorPublicKey
 from licraft.schema.license_proofs import Proof, ProvedSeats, encode_signed_message
+from licraft.schema.refusal_list import SKIP_DIGITS, hash_code
 from licraft.server.consensus.pool_key import PoolKey
 from licraft.server.context import ServerContext
 from licraft.server.license.renewals import RenewalFinder
@@ -262,6 +263,8 @@ class ProofSigner:
 
         When a vendor rotates its signing key, its new codes supersede the old ones. The old codes
         still count here, so that clients that know only the old key can still get license proofs.
+
+        `vendors` may also name canceled codes that the client refuses.
         """
         state = self._context.state
         keys = self._vendor_keys()
@@ -281,7 +284,9 @@ class ProofSigner:
                 state, [code for code in codes if signers[code.code] in vendors]
             )
         )
-        return [code for code in own if code.pool_key == state.pool_key]
+        proving = [code for code in own if code.pool_key == state.pool_key]
+        # A client that has no other code to use learns the reason from the canceled one.
+        return [c for c in proving if hash_code(c.code)[:SKIP_DIGITS] not in vendors] or proving
 
 
 type _Statuses = list[tuple[LicenseCode, CodeStatus]]

@@ -19,6 +19,7 @@ expect    Starts the application. Either `id`, `model`, `days` and `until`, or t
 
 Content is text, or a list of codes as arguments of `make_code`. A code is for this machine unless
 it is a trial or has `machine: other`. `key: other` is another vendor's; `extra` adds any fields.
+`refused` puts it on the application's list of canceled codes, with a last day or as `always`.
 
 Both clients start from the same records, and must give the same result and write the same records.
 `machine-id --check` must agree with them, and write nothing.
@@ -49,6 +50,7 @@ from licraft.licensing.codes import make_code
 from licraft.licensing.keys import generate, public_text
 from licraft.offline import fingerprint, machine_id, trial_clock
 from licraft.offline.trial_clock import DAY_S, ClockReading
+from licraft.schema.refusal_list import hash_code
 
 pytestmark = pytest.mark.gate
 
@@ -130,7 +132,7 @@ class Machine:
 
     def __init__(self, root: Path, patch: pytest.MonkeyPatch):
         self.root, self.licenses = root, root / "licraft/licenses"
-        self.host, self.embedded = "ws1", ""
+        self.host, self.embedded, self.public = "ws1", "", PUBLIC
         self.wall_s, self.uptime_s, self.boot = int(START.timestamp()), 100, 1
         write_file(root / "etc/machine-id", b"5f1c9e0a7b3d4c2e8a6f0d1b2c3e4f5a\n")
         (root / "var/tmp").mkdir(parents=True)
@@ -177,7 +179,14 @@ class Machine:
     def _text(self, content: str | list[dict]) -> str:
         if isinstance(content, str):
             return content.replace("$LICENSES", str(self.licenses))
-        return "# Order: 1\n" + "\n".join(sign(**terms) for terms in content)
+        return "# Order: 1\n" + "\n".join(self._sign(**terms) for terms in content)
+
+    def _sign(self, refused=None, **terms) -> str:
+        code = sign(**terms)
+        if refused is not None:
+            day = "" if refused == "always" else f":{START.date() + timedelta(refused)}"
+            self.public = f"Refuse: {hash_code(code)}{day}\n{self.public}"
+        return code
 
     def read_records(self) -> dict[Path, bytes]:
         return {p: p.read_bytes() for p in (self.root / "var").rglob("*") if p.is_file()}
@@ -187,7 +196,7 @@ class Machine:
             write_file(path, content)
 
     def run_python(self, feature="cad", **request) -> dict:
-        with Client(vendor_key=PUBLIC, license=self.embedded or None) as client:
+        with Client(vendor_key=self.public, license=self.embedded or None) as client:
             try:
                 seat = client.checkout(feature, **request)
             except NotLicensed as error:
@@ -198,7 +207,7 @@ class Machine:
     def run_c(self, program: Path, feature="cad", count=1, version="", options=None) -> dict:
         required = "\n".join(f"{name}={value}" for name, value in (options or {}).items())
         system = [self.root, self.host, self.wall_s, self.uptime_s]
-        command = [program, *system, PUBLIC, self.embedded, feature, count, version, required]
+        command = [program, *system, self.public, self.embedded, feature, count, version, required]
         done = subprocess.run(list(map(str, command)), timeout=60, **CAPTURE_TEXT)
         assert (done.returncode, done.stderr) == (0, "")
         *fields, id = done.stdout.split("\t")
@@ -225,7 +234,7 @@ def machine_fixture():
 
 def run_all_clients(machine: Machine, program: Path, request: dict) -> dict:
     before = machine.read_records()
-    status = check_license_file("", PUBLIC)
+    status = check_license_file("", machine.public)
     assert machine.read_records() == before
     in_c, records = machine.run_c(program, **request), machine.read_records()
     machine.restore_records(before)

@@ -66,7 +66,7 @@ def test_swapped_key_files_are_reported(tmp_path):
         (None, "cannot be read: No such file"),
         (b"", "is not a"),
         (b"\xff\xfe nothing", "is not a"),
-        (b"x" * 20_000, "larger than 16 KiB"),
+        pytest.param(b"x" * 2_000_000, "larger than 1024 KiB", id="large"),
     ],
 )
 def test_invalid_key_file_is_refused(tmp_path, load, content, message):
