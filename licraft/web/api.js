@@ -2,6 +2,7 @@
 // sent only in the Authorization header.
 
 import { setClock, sleep } from "./clock.js";
+import { capitalize, formatTimesIn } from "./format.js";
 import { batch, computed, signal } from "./library.js";
 
 const TOKEN_KEY = "licraft-token";
@@ -50,6 +51,7 @@ export const setName = (name) => sessionStorage.setItem(NAME_KEY, name);
 export class ApiError extends Error {
   constructor(status, problem) {
     super(problem.detail || problem.title || `the server responded with status ${status}`);
+    if (status === 412) this.message = formatTimesIn(capitalize(this.message)).replace(/\.?$/, ".");
     this.status = status;
     this.code = problem.code || "";
     this.field = problem.field || "";

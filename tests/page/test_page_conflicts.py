@@ -369,10 +369,9 @@ def test_a_change_of_another_subject_is_no_conflict_and_undo_overwrites_nothing(
 
 
 def test_a_policy_draft_gets_the_next_number_after_a_conflict(open_ui, bob):
-    page = open_ui("#/policy")
     bob.deny("first")
     number = bob.read("/v1/policy")["number"] + 1
-    expect(page.locator("main")).to_contain_text(f"olicy {number - 1}")
+    page = open_ui("#/policy", at="alpha")
     fill("Edit", "New policy", f"number: {number}\nrules: []\n")(page, bob)
     bob.deny("theirs")
     click_buttons(page, f"Install policy {number}")
@@ -383,7 +382,7 @@ def test_a_policy_draft_gets_the_next_number_after_a_conflict(open_ui, bob):
 
 def test_an_interrupted_import_names_what_it_has_imported(open_ui, bob):
     bob.deny("first")
-    page = open_ui("#/settings")
+    page = open_ui("#/settings", at="alpha")
     choose_export(page, bob)
     conflict = {"status": 412, "json": {"detail": "bob changed the contact"}}
     page.route("**/v1/saved/settings", lambda route: route.fulfill(**conflict))

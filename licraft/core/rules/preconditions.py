@@ -6,6 +6,7 @@ replicated state, so they must never change. Their values are only compared and 
 
 import hashlib
 import json
+import re
 from collections.abc import Mapping
 from dataclasses import asdict, dataclass
 
@@ -24,11 +25,13 @@ from licraft.core.log.commands import (
     RemoveUser,
     RestorePool,
     RevokeSite,
+    ServeFirst,
     SetBorrowing,
     SetDistribution,
     SetLeaderPriority,
     SetPool,
     SetSiteLimits,
+    SignalServer,
     WriteOffSite,
 )
 from licraft.core.pool.revisions import Revision
@@ -93,6 +96,13 @@ def read_subjects(state: PoolState, command: Command) -> dict[str, str]:
             return {
                 f"the server {name}": "drained" if state.servers[name].drained else "in service"
             }
+        case ServeFirst(who=who):
+            feature = who.partition(" of ")[2].partition(", ")[0]
+            moved = next(reversed(state.waiting.first), "")
+            return {f"the queue for {feature}": f"request {moved} was moved last"}
+        case SignalServer(to="stop" | "restart"):
+            # Whether the pool keeps its quorum depends on every other stop and restart.
+            return {"the set of running servers": _read_last_stop(state)}
     return {}
 
 
@@ -129,6 +139,14 @@ def digest_subjects(state: PoolState, command: Command) -> str:
 def matches_digest(state: PoolState, command: Command, digest: str) -> bool:
     """Return whether what a command relies on is as it was when its preview had `digest`."""
     return digest_subjects(state, command) in ("", digest)
+
+
+def _read_last_stop(state: PoolState) -> str:
+    for record in reversed(state.audit.recent):
+        found = re.fullmatch(r"signal server server=(\S+) to=(stop|restart)", record.what)
+        if found and record.outcome == "done":
+            return f"{found[1]} was told to {found[2]} at {record.time}"
+    return ""
 
 
 def _read_settings(state: PoolState, command: SetPool) -> dict[str, str]:

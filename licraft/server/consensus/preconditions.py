@@ -99,10 +99,10 @@ def _describe_conflict(conflict: Conflict, values: dict[str, str]) -> str:
     if (revision := conflict.revision) is None:
         return "the pool has had too many changes since to rule out a conflict"
     who = describe_actor(revision.who)
-    when = f"{revision.time[:16].replace('T', ' at ')} UTC"
     if not conflict.subject:
-        return f"{who} made a similar change on {when}"
-    return f"{who} changed {conflict.subject} on {when} (now: {values[conflict.subject] or 'none'})"
+        return f"{who} made a similar change at {revision.time}"
+    value = values[conflict.subject] or "none"
+    return f"{who} changed {conflict.subject} at {revision.time} (now: {value})"
 
 
 def _refuse(reason: str) -> Problem:

@@ -1,6 +1,7 @@
 """A previewed change is made only to what the preview showed, on whichever server."""
 
 import asyncio
+from types import SimpleNamespace
 
 import pytest
 from support.virtual.api_administrator import Administrator
@@ -128,9 +129,7 @@ async def test_only_one_of_two_administrators_drains_the_last_two_servers():
         ann, bob = await prepare(pool)
         await ann.send("POST /v1/changes/drain?id=gamma")
         calls = {ann: "/v1/changes/drain?id=alpha", bob: "/v1/changes/drain?id=beta"}
-        etags = {who: (await who.send(f"GET {call}")).etag for who, call in calls.items()}
-        sent = (who.send(f"POST {call}", etag=etags[who]) for who, call in calls.items())
-        assert sorted(each.status for each in await asyncio.gather(*sent)) == [200, 412]
+        assert await confirm_at_once(calls) == [200, 412]
         (last,) = pool.server("alpha").state.list_granting_servers()
         assert "denied" in (await ann.send(f"GET /v1/changes/drain?id={last}")).body["warning"]
 
@@ -177,3 +176,69 @@ async def test_a_denial_has_what_a_dry_run_needs_to_agree_with_the_next_checkout
             for each in seats:
                 await ann.send(f"DELETE /v1/authorizations/{each.id}")
             await pool.advance(3.0)
+
+
+@pytest.mark.parametrize("owner", ["alpha", "gamma"])
+async def test_the_owner_keeps_a_seat_that_another_host_joins_during_its_release(owner):
+    async with InProcessPool(3) as pool:
+        await pool.install({"cad": 9}, options={"share": "user"})
+        ann = Administrator(pool, "alpha", "ann")
+        policy = "number: 1\nrules:\n- {self_release: cad, for: everyone}\n"
+        assert (await ann.send("PUT /v1/policy", {"text": policy})).status == 200
+        seats = [await take(pool, "ida", at=owner)]
+        call = f"/v1/releases/{seats[0].id}"
+        etag = (await ann.send(f"GET {call}")).etag
+        handlers = pool.server("alpha").admin.change_handlers
+        audit = handlers.audit_revocation
+
+        async def join_after_the_first_check(*arguments):
+            request = CheckoutRequest("cad", client=ClientInfo("c-2", "ida", "ws2"))
+            seats.append((await pool.checkout(owner, request))[1])
+            return await audit(*arguments)
+
+        handlers.audit_revocation = join_after_the_first_check
+        assert (await ann.send(f"POST {call}?user=ida", etag=etag)).status == 412
+        await pool.advance(1.0)
+        assert await list_statuses(pool, seats, owner) == ["renewed"] * 2
+        handlers.audit_revocation = audit
+        etag = (await ann.send(f"GET {call}")).etag
+        assert (await ann.send(f"POST {call}?user=ida", etag=etag)).status == 200
+        await pool.advance(1.0)
+        assert await list_statuses(pool, seats, owner) == ["lost"] * 2
+
+
+async def confirm_at_once(calls):
+    """Return the sorted statuses of two administrators' simultaneous, previewed changes."""
+    etags = {who: (await who.send(f"GET {call}")).etag for who, call in calls.items()}
+    sent = (who.send(f"POST {call}", etag=etags[who]) for who, call in calls.items())
+    return sorted(each.status for each in await asyncio.gather(*sent))
+
+
+async def test_only_one_of_two_simultaneous_stops_is_made():
+    async with InProcessPool(3) as pool:
+        ann, bob = await prepare(pool)
+        signals = []
+        for name in pool.names:
+            pool.server(name).admin.process_control.log_and_signals = SimpleNamespace(
+                supported_actions=lambda: ["stop"], send_signal=signals.append
+            )
+        calls = {ann: "/v1/changes/stop?id=gamma", bob: "/v1/changes/stop?id=alpha"}
+        assert await confirm_at_once(calls) == [200, 412]
+        await pool.advance(1.0)
+        assert signals == ["stop"]
+
+
+@pytest.mark.parametrize(("other", "statuses"), [("ed", [200, 412]), ("cad", [200, 200])])
+async def test_simultaneous_moves_conflict_only_in_the_same_queue(other, statuses):
+    async with InProcessPool(3) as pool:
+        ann, bob = await prepare(pool)
+        for feature, count in ("cad", 9), ("ed", 4):
+            await take(pool, "pia", feature, count=count)
+        waiting = asyncio.gather(
+            take(pool, "eve", "ed", "ws2", wait=20.0), take(pool, "hal", other, "ws3", wait=20.0)
+        )
+        await pool.advance(3.0)
+        queue = (await ann.send("GET /v1/queue")).body["waiting"]
+        calls = [f"/v1/changes/move-to-front?id={each['id']}" for each in queue]
+        assert await confirm_at_once(dict(zip((ann, bob), calls, strict=True))) == statuses
+        await waiting

@@ -140,7 +140,8 @@ class OwnCheckoutsHandler:
         )
         if refusal is not None:
             return refusal
-        await self._released.release(id, checkout.granted_at_s)
+        if not await self._released.release(id, checkout.granted_at_s, digest):
+            return refuse_outdated(self._context.state, None, id, CHECKOUT_CHANGED)
         return self._build_own_seat_view(checkout)
 
     def _build_own_seat_view(self, checkout: ReportedCheckout) -> OwnSeat:

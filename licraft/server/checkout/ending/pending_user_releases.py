@@ -18,6 +18,7 @@ from licraft.server.consensus.rpc import EMPTY, TEXT, Rpc, msgpack_codec
 from licraft.server.context import ServerContext
 from licraft.server.events.stream import EventStream, StoredEvent
 from licraft.server.seats.grants import GrantManager
+from licraft.server.seats.revocations import Revoker
 
 _RPC_TIMEOUT_S = 1.0
 _PENDING_TTLS = 3
@@ -34,8 +35,17 @@ class _ReleasedCheckout(msgspec.Struct, array_like=True):
     granted_at_s: float
 
 
+class _ConditionalRelease(msgspec.Struct, array_like=True):
+    checkout: _ReleasedCheckout
+    digest: str
+
+
 RELEASE_RPC = Rpc(b"release:", msgpack_codec(_ReleasedCheckout), EMPTY)
 """Notifies a peer of a release that this server has accepted."""
+CONDITIONAL_RELEASE_RPC = Rpc(
+    b"release if:", msgpack_codec(_ConditionalRelease), msgpack_codec(bool), since=9
+)
+"""Releases a peer's own checkout. The response is False if that is no longer as previewed."""
 SEVERAL_USERS_RPC = Rpc(b"several users:", TEXT, msgpack_codec(bool))
 """Asks a peer whether it has a checkout with this ID that different users share."""
 
@@ -51,16 +61,19 @@ class PendingReleases:
         context: ServerContext,
         grants: GrantManager,
         sharing: SharedSeatManager,
+        revoker: Revoker,
         events: EventStream,
     ) -> None:
         self._context = context
         self._grants = grants
         self._sharing = sharing
+        self._revoker = revoker
         self.pending: dict[str, float] = {}
         """The time until which each release stays pending, by checkout id."""
         self._new_grants: dict[str, PoolEvent] = {}
         """The latest grant that has reused the ID of a pending release."""
         context.peers.register(RELEASE_RPC, lambda _, release: self._record_release(release))
+        context.peers.register(CONDITIONAL_RELEASE_RPC, lambda _, each: self._release_own(each))
         context.peers.register(SEVERAL_USERS_RPC, lambda _, id: sharing.has_several_users(id))
         events.listeners.append(self._on_event)
         sharing.is_released = self._is_checkout_released
@@ -88,20 +101,37 @@ class PendingReleases:
         ]
         return any(await asyncio.gather(*calls)) or self._sharing.has_several_users(id)
 
-    async def release(self, id: str, granted_at_s: float) -> None:
+    async def release(self, id: str, granted_at_s: float, digest: str = "") -> bool:
         """Record that a user has released a checkout from another machine, and tell all peers.
 
-        Peers that do not respond are retried in the background.
+        Peers that do not respond are retried in the background. Return False, and release nothing,
+        if the checkout's server says that it no longer has the `digest` of its preview.
         """
         release = _ReleasedCheckout(id, granted_at_s)
-        self._record_release(release)
         others = [name for name in self._context.state.servers if name != self._context.name]
+        if digest:
+            peers = self._context.peers
+            request = _ConditionalRelease(release, digest)
+            rpc = CONDITIONAL_RELEASE_RPC
+            able = (name for name in others if peers.supports(name, rpc))
+            calls = (peers.try_call(name, rpc, request, _RPC_TIMEOUT_S) for name in able)
+            if False in await asyncio.gather(*calls) or not self._release_own(request):
+                return False
+        self._record_release(release)
         tasks = [
             self._context.tasks.start(self._send_until_acknowledged(name, release))
             for name in others
         ]
         if tasks:
             await asyncio.wait(tasks, timeout=_RPC_TIMEOUT_S)
+        return True
+
+    def _release_own(self, request: _ConditionalRelease) -> bool:
+        if self._revoker.has_changed(request.checkout.id, request.digest):
+            return False
+        if self._grants.ledger.get(request.checkout.id):
+            self._record_release(request.checkout)  # At once, so that nobody joins it now.
+        return True
 
     def tick(self) -> None:
         """Block reuse of the seats that users have released remotely, and drop old entries.

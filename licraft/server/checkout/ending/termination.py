@@ -39,7 +39,9 @@ class CheckoutTerminator:
         self._grants = grants
         self._policy_evaluator = policy_evaluator
         self._seat_modes = seat_modes
-        self.releases = PendingReleases(context, grants, seat_modes.sharing, events)
+        self.releases = PendingReleases(
+            context, grants, seat_modes.sharing, seat_modes.revoker, events
+        )
         self.is_needed = False
         self._may_be_released = False
         self._incarnation = 0
