@@ -86,7 +86,8 @@ class AccessControl:
     If the pool has no tokens, every request is authorized.
     """
 
-    def __init__(self, tokens: SharedTokens | None) -> None:
+    def __init__(self, tokens: SharedTokens | None, wall: Callable[[], float] = time.time) -> None:
+        self._wall = wall
         self._pending: dict[asyncio.Future[Response], _PendingRequest] = {}
         self._tokens = tokens
         self._settings = AccessSettings()
@@ -117,12 +118,15 @@ class AccessControl:
         self._shared = []
         if (tokens := self._tokens) is not None:
             for role, accepted in ((ADMINISTERS, tokens.admin), (CLIENT, tokens.client)):
+                names = role != CLIENT or self._settings.client_names
                 self._shared += [
-                    (header, Caller(role, fingerprint=_token_sha256(header)[:8]))
+                    (header, Caller(role, fingerprint=_token_sha256(header)[:8], sees_names=names))
                     for header in _build_bearer_headers(accepted)
                 ]
         self._people = {
-            each.sha256: Caller(each.role, name, fingerprint=each.sha256[:8])
+            each.sha256: Caller(
+                each.role, name, expires_s=each.expires_s, fingerprint=each.sha256[:8]
+            )
             for name, each in self._settings.administrators.items()
         }
         for future in self._pending:
@@ -147,7 +151,7 @@ class AccessControl:
             return _build_not_authorized_error(403, f"{caller.detail}: contact {contact}")
         if isinstance(caller, Problem) or caller.expires_s is None:
             return caller
-        if time.time() < caller.expires_s:
+        if self._wall() < caller.expires_s:
             return caller
         kind = "sign-in" if caller.subject else "token"
         advice = "sign in again" if caller.subject else "create a new one, or ask an administrator"
@@ -221,7 +225,7 @@ class AccessControl:
 
     def _recheck_until_expiry(self, future: asyncio.Future[Response]) -> None:
         if (expires_s := self._reject_if_unauthorized(future)) is not None:
-            delay_s = min(expires_s - time.time(), _RECHECK_S)
+            delay_s = min(expires_s - self._wall(), _RECHECK_S)
             future.get_loop().call_later(delay_s, self._recheck_until_expiry, future)
 
     def _reject_if_unauthorized(self, future: asyncio.Future[Response]) -> float | None:
@@ -249,6 +253,12 @@ def describe_requester(caller: Caller, user: bytes, address: str) -> AdminReques
     name = unquote_to_bytes(user[:_MAX_USER_BYTES]).decode("utf-8", "replace")
     name = "".join(c for c in name if c.isprintable())[:_MAX_USER_CHARS]
     return AdminRequester(f"{who} ({name})" if name else who, address)
+
+
+def is_refused_credential(problem: Problem) -> bool:
+    """Return whether an error of `authenticate` is about a credential that was really sent."""
+    is_probe = problem.cause == TOKEN_UNKNOWN or problem.detail == SEND_TOKEN
+    return problem.status in (401, 403) and not is_probe
 
 
 def refuse_helpdesk(caller: Caller) -> Problem:

@@ -10,7 +10,7 @@ from collections.abc import Awaitable, Callable, Coroutine, Mapping
 from dataclasses import replace
 from typing import Any, Final
 
-from licraft.api.access import AccessControl, AccessLevel, describe_requester
+from licraft.api.access import AccessControl, AccessLevel, describe_requester, is_refused_credential
 from licraft.api.concurrency_limit import ConcurrencyLimit
 from licraft.api.etags import wrap_with_etag
 from licraft.api.http.decoding import (
@@ -23,7 +23,7 @@ from licraft.api.http.decoding import (
 )
 from licraft.api.http.encoding import build_problem_response, build_response
 from licraft.api.http.response import Response
-from licraft.api.redaction import build_redacted_variants
+from licraft.api.redaction import build_redacted_variants, hide_quoted_rules
 from licraft.api.roles import CURRENT_CALLER, Caller
 from licraft.api.route_declaration import Route, RouteHandler
 from licraft.core.command_outcomes import DenialCode
@@ -50,6 +50,7 @@ class Endpoint:
         self._access = access
         self._audience = route.audience
         self._is_open = route.access is AccessLevel.OPEN
+        self._is_for_clients = route.access is AccessLevel.ANY
         handler = wrap_with_etag(route)
         self._handler: RouteHandler = (
             ConcurrencyLimit(handler) if route.method == "GET" else handler
@@ -62,12 +63,16 @@ class Endpoint:
         self._variants: list[Endpoint] = [Endpoint(form, server, access) for form in forms]
         """Redacted variants for callers who may not use this one, the least redacted first."""
 
-    def authorize(self, authorization: bytes | None) -> Endpoint | Problem:
+    def authorize(self, authorization: bytes | None, address: str) -> Endpoint | Problem:
         """Return this endpoint or the variant of it that a caller may use, or else the error."""
-        if self._is_open:
+        if self._is_open and self.route.name != "me":  # Signing in to the web UI uses only `me`.
             return self
         caller = self._access.authenticate(authorization)
-        if (refused := self._access.check_access(self._audience, caller)) is None:
+        if isinstance(caller, Problem):
+            if is_refused_credential(caller):
+                self._server.admin.administrators.record_refused_token(caller.detail, address)
+            return caller
+        if self._is_open or (refused := self._access.check_access(self._audience, caller)) is None:
             return self
         for variant in self._variants:
             if self._access.check_access(variant._audience, caller) is None:
@@ -144,13 +149,18 @@ class Endpoint:
             )
         try:
             result = self._handler(self._server, request, parameters)
-            if type(result) is tuple:
-                return build_response(result[0], result[1])
-            if not inspect.isawaitable(result):
-                return build_response(self._success_status, result, self.route.media_type)
+            if type(result) is tuple or not inspect.isawaitable(result):
+                return self._encode(result)
         except Exception as error:  # noqa: BLE001  # one failed request must not affect others
             return self._exception_to_response(error)
         return self._await_response(result)
+
+    def _encode(self, result: Any) -> Response:
+        status, body = result if type(result) is tuple else (self._success_status, result)
+        # Not a redacted variant of the route, or changing the setting would abort waiting requests.
+        if type(body) is Problem and self._is_for_clients and not self._server.state.client_names:
+            body = hide_quoted_rules(body)
+        return build_response(status, body, self.route.media_type)
 
     def _parse_parameters(self, path: Mapping[str, str], query: bytes) -> Mapping[str, str]:
         known = self.route.parameters
@@ -165,13 +175,7 @@ class Endpoint:
     async def _await_response(self, result: Awaitable[Any]) -> Response:
         try:
             done = await result
-            if type(done) is Response:
-                return done
-            return (
-                build_response(*done)
-                if type(done) is tuple
-                else build_response(self._success_status, done, self.route.media_type)
-            )
+            return done if type(done) is Response else self._encode(done)
         except Exception as error:  # noqa: BLE001  # as in `handle`
             return self._exception_to_response(error)
 

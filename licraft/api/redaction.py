@@ -9,6 +9,7 @@ it is added to these lists. An anonymized response is rebuilt from only those fi
 nobody.
 """
 
+import re
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from dataclasses import replace
 from inspect import isawaitable
@@ -85,6 +86,7 @@ _SEAT_EVENT_KINDS = {
     *(EventKind.WAITING, EventKind.REFUSED, EventKind.DENIED, EventKind.OFFLINE),
     EventKind.REPRICED,
 }
+_QUOTED_RULE = re.compile(r"`\w+ [^`]* for [^`]*`|(?<=allows )`[^`]*`")
 _MAX_CHECKOUTS = 1000
 _ANONYMOUS_CLIENT = ClientInfo()
 _NAME_FILTER_PROBLEM = Problem(
@@ -98,11 +100,20 @@ def build_redacted_variants(route: Route) -> Iterator[Route]:
         yield replace(route, restricted_to=_GUESTS)
     if route.name in _ROUTES_WITH_NAMES:
         yield replace(route, restricted_to=_GUESTS_WITH_NAMES)
-    if present := {"events": _watch_present, "denials": _list_recent_denials}.get(route.name):
-        yield replace(route, handler=present, restricted_to=_PRESENT_ONLY)
+    if route.name == "events":
+        yield replace(route, handler=_watch_present, restricted_to=_PRESENT_ONLY)
+    if route.name == "denials":
+        yield replace(route, handler=_list_recent_denials, restricted_to=_PRESENT_ONLY)
     if (nameless := _anonymized_handler(route)) is not None:
         handler = _forbid_filtering_by_name(nameless, _CLIENT_PARAMETERS.get(route.name, set()))
         yield replace(route, handler=handler, restricted_to=_NAMELESS)
+
+
+def hide_quoted_rules(denial: Problem) -> Problem:
+    """Remove the policy rules that a denial quotes, because they can list users and hosts."""
+    detail = _QUOTED_RULE.sub("`...`", denial.detail)
+    summary = denial.summary and _QUOTED_RULE.sub("`...`", denial.summary)
+    return msgspec.structs.replace(denial, detail=detail, summary=summary)
 
 
 def _anonymized_handler(route: Route) -> RouteHandler | None:

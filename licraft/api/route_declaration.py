@@ -107,6 +107,7 @@ class Route:
             frozenset(roles),
             needs_names=self.name not in _CLIENT_ROUTES_WITHOUT_NAMES,
             needs_history=self.name in _ROUTES_WITH_HISTORY,
+            admits_signed_in=self.name == "add_administrator",
         )
 
     @property

@@ -209,7 +209,8 @@ class Router:
         route = endpoint.route
         headers = request.headers
         authorization = headers.get(b"authorization")
-        allowed = endpoint.authorize(authorization)
+        address = client_address(peer, headers.items(), self._proxies)
+        allowed = endpoint.authorize(authorization, address)
         if isinstance(allowed, Problem):
             return build_problem_response(allowed)
         is_anonymous_write = authorization is None and request.method not in _READ_METHODS
@@ -237,7 +238,7 @@ class Router:
             request.query,
             authorization,
             headers.get(_USER_HEADER, b""),
-            client_address(peer, headers.items(), self._proxies),
+            address,
             is_cacheable=route in CLIENT_ROUTES
             and not (request.query or parameters or forwarded or options.origin)
             and endpoint.is_authorization_lasting(authorization),

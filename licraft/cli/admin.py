@@ -6,6 +6,7 @@ Each token has a name and a role.
 import click
 
 from licraft.cli.common.parameters.options import PoolOptions, with_pool_options
+from licraft.cli.common.parameters.param_types import DurationParam
 from licraft.cli.common.terminal.output import (
     Columns,
     make_output_private,
@@ -14,12 +15,19 @@ from licraft.cli.common.terminal.output import (
     print_table,
     sanitize_for_terminal,
 )
-from licraft.schema.administrators import ADMINISTERS, READS, AdministratorView
+from licraft.schema.administrators import (
+    ADMINISTERS,
+    HELPDESK,
+    MAX_TOKEN_S,
+    READS,
+    AdministratorView,
+)
 
 _COLUMNS: Columns[AdministratorView] = {
     "NAME": lambda each: each.name,
     "ROLE": lambda each: each.role,
     "SINCE": lambda each: each.since,
+    "EXPIRES": lambda each: each.expires or "never",
 }
 
 
@@ -36,28 +44,36 @@ def admin() -> None:
 @click.argument("name")
 @click.option(
     "--role",
-    type=click.Choice([READS, ADMINISTERS]),
+    type=click.Choice([HELPDESK, READS, ADMINISTERS]),
     required=True,
-    help="`reads` is read-only. It can view reports and the audit log, but not backups or server "
-    "logs.",
+    help="`helpdesk` sees current use, revokes seats, reorders the queue and assigns named users. "
+    "`reads` is read-only. It can view reports and the audit log, but not backups or server logs.",
+)
+@click.option(
+    "--expires",
+    type=DurationParam(1, MAX_TOKEN_S),
+    metavar="TIME",
+    help="How long the token is valid. By default, it lasts as long as your own.",
 )
 @with_pool_options
-def add(pool_options: PoolOptions, name: str, role: str) -> None:
+def add(pool_options: PoolOptions, name: str, role: str, expires: float | None) -> None:
     """Create a personal access token and print it once (administrator).
 
     The token is valid on all servers, for the web UI and for commands. The role `administers` has
-    the same rights as admin.token, and `reads` cannot check out seats. Backups do not include
-    personal tokens.
+    the same rights as admin.token, and the other roles cannot check out seats. Backups do not
+    include personal tokens.
 
     \b
     licraft admin add erika --role administers --token-file admin.token
+    licraft admin add hank --role helpdesk --expires 30d
     """
     make_output_private()
     with pool_options.create_client() as client:
-        made = client.add_administrator(name, role)
+        made = client.add_administrator(name, role, expires_in=expires)
     pool_options.print_result(made, made.token)
     if not pool_options.as_json:
-        print_message(f"give this token to {name}: the pool cannot show it again")
+        end = f", and it expires at {made.expires}" if made.expires else ""
+        print_message(f"give this token to {name}: the pool cannot show it again{end}")
 
 
 @admin.command("list")

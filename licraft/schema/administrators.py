@@ -4,25 +4,30 @@ from __future__ import annotations
 
 from typing import Annotated
 
-from msgspec import Meta, Struct
+from msgspec import UNSET, Meta, Struct, UnsetType
 
 GUEST = "guest"
 CLIENT = "client"
 HELPDESK = "helpdesk"
 READS = "reads"
 ADMINISTERS = "administers"
+MAX_SIGNED_IN_TOKEN_S = 30 * 86400
+"""The longest life of a token that is created by someone who signed in at the identity provider."""
+MAX_TOKEN_S = 3650 * 86400
 
 AdministratorName = Annotated[str, Meta(max_length=1024)]
-_Role = Annotated[str, Meta(pattern=r"^(reads|administers)$(?!\n)")]
+_Role = Annotated[str, Meta(pattern=r"^(helpdesk|reads|administers)$(?!\n)")]
 
 
-class AdministratorRequest(Struct, forbid_unknown_fields=True):
+class AdministratorRequest(Struct, forbid_unknown_fields=True, omit_defaults=True):
     """Request body of `POST /v1/administrators`: the name and role of a new administrator."""
 
     name: AdministratorName
     """The person's name."""
     role: _Role
-    """Either reads or administers."""
+    """One of helpdesk, reads or administers."""
+    expires_in: Annotated[float, Meta(ge=1, le=MAX_TOKEN_S)] | None = None
+    """How many seconds the token is valid. By default, it lasts as long as the caller may grant."""
 
 
 class AdministratorToken(Struct):
@@ -34,9 +39,11 @@ class AdministratorToken(Struct):
     name: str
     """The person's name."""
     role: str
-    """Either reads or administers."""
+    """One of helpdesk, reads or administers."""
     token: str
     """The access token; it cannot be retrieved again."""
+    expires: str | UnsetType = UNSET
+    """When the token expires; omitted if it never does."""
 
 
 class AdministratorView(Struct):
@@ -45,9 +52,11 @@ class AdministratorView(Struct):
     name: str
     """The person's name."""
     role: str
-    """Either reads or administers."""
+    """One of helpdesk, reads or administers."""
     since: str
     """When the token was created."""
+    expires: str | UnsetType = UNSET
+    """When the token expires; omitted if it never does."""
 
 
 class AdministratorList(Struct):
@@ -72,3 +81,5 @@ class Me(Struct):
     """Whether the caller may see user and host names."""
     contact: str
     """Whom users should contact, as entered by an administrator; may be empty."""
+    subject: str | UnsetType = UNSET
+    """The identity provider's ID for the caller; omitted unless the caller has signed in there."""

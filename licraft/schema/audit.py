@@ -109,6 +109,7 @@ _SETTINGS = (
     "contacts",
     "public",
     "public_names",
+    "client_names",
     "muted",
     "mail_to",
     "grace_s",
@@ -124,6 +125,7 @@ _PARAMS = {
     "install_policy": r"policy=number (?P<number>\d+)",
     "sync_ldap_groups": r"accepted=(?P<accepted>.*)",
     "add_administrator": r"name=(?P<name>.*) role=(?P<role>\w+)",
+    "record_refused_tokens": r"at=(?P<server>\S+) count=(?P<tokens>\d+) reason=(?P<reason>.*)",
     "remove_administrator": r"name=(?P<name>.*)",
     "assign_user": _NAMED_USER,
     "remove_user": _NAMED_USER,
@@ -148,10 +150,12 @@ _PARAMS = {
 """For each command, a pattern for the fields that follow the command's name in an audit record."""
 
 _SHARED_TOKEN = re.compile(r"(admin|client) [0-9a-f]{8}(?: \((.*)\))?", re.DOTALL)
-_PERSONAL_TOKEN = re.compile(r" \((?:administers|reads) [0-9a-f]{8}\)\Z")
+_PERSONAL_TOKEN = re.compile(r" \((?:administers|reads|helpdesk) [0-9a-f]{8}\)\Z")
 
 _LDAP_GROUP = re.compile(r"(.+?) (\d+ members \(\w+\))(?:, |\Z)")
-_SETTING_NAMES = "ttl|grace|shown as|contact|public names|public|muted|mail to|backup interval"
+_SETTING_NAMES = (
+    "ttl|grace|shown as|contact|client names|public names|public|muted|mail to|backup interval"
+)
 _NEXT_SETTING = re.compile(rf", (?=(?:{_SETTING_NAMES}) )")
 _VALUE = re.compile(
     rf"(?P<name>{_SETTING_NAMES}|leader by wish|\S+)(?:(?<=entitled) (?P<feature>.*))?"

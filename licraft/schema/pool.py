@@ -68,6 +68,8 @@ class PoolSettings(Struct, forbid_unknown_fields=True, omit_defaults=True):
     """How many seconds `licraft exec` keeps a command suspended without seats, by default."""
     backup_interval: Annotated[float, Meta(ge=0, le=MAX_BACKUP_INTERVAL_S)] | None = None
     """The seconds between scheduled backups, so that a missed one raises an alert; 0 for none."""
+    client_names: bool | None = None
+    """Whether the client token may see user and host names. If not, neither may guests."""
 
 
 class Concern(Struct, frozen=True):
@@ -227,6 +229,8 @@ class PoolView(Struct):
     """
     is_ttl_set: bool | UnsetType = UNSET  # omitted by earlier releases
     """Whether an administrator has set `ttl` since the pool was created."""
+    client_names: bool | UnsetType = UNSET
+    """False if the client token may see no user or host names; otherwise omitted."""
 
 
 class ConnectionFile(Struct):

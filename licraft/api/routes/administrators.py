@@ -2,13 +2,17 @@
 
 from typing import Any
 
+from msgspec import UNSET
+
 from licraft.api.access import AccessLevel
 from licraft.api.roles import CURRENT_CALLER
 from licraft.api.route_declaration import IF_MATCH, Parameter, Route, RouteWithBody
 from licraft.api.routes.common import NOT_COMMITTED, get_caller
 from licraft.core.command_outcomes import DenialCode
 from licraft.schema.administrators import (
+    ADMINISTERS,
     GUEST,
+    MAX_SIGNED_IN_TOKEN_S,
     AdministratorList,
     AdministratorName,
     AdministratorRequest,
@@ -24,7 +28,21 @@ def _describe_caller(server: LicenseServer) -> Me | Problem:
         return refused
     caller = get_caller()
     sees = caller.role != GUEST or server.state.public
-    return Me(caller.role, caller.name, sees, caller.sees_names, server.state.contact_for(""))
+    contact = server.state.contact_for("")
+    return Me(caller.role, caller.name, sees, caller.sees_names, contact, caller.subject or UNSET)
+
+
+def _add_token(server: LicenseServer, request: AdministratorRequest, _: object) -> object:
+    """Create a token that is no stronger than its creator, and ends when their access would."""
+    caller = get_caller()
+    if not caller.subject:
+        return server.admin.administrators.add(request, caller.expires_s)
+    is_own = request.name == caller.name
+    if caller.role != ADMINISTERS and not (is_own and request.role == caller.role):
+        detail = f"{caller.name} may create only a token for {caller.name}, with role {caller.role}"
+        return Problem(403, DenialCode.NOT_AUTHORIZED, detail)
+    latest_s = server.clock.wall() + MAX_SIGNED_IN_TOKEN_S
+    return server.admin.administrators.add(request, latest_s, caller.subject if is_own else "")
 
 
 ROUTES: tuple[Route, ...] = (
@@ -55,11 +73,13 @@ ROUTES: tuple[Route, ...] = (
         method="POST",
         path="/v1/administrators",
         access=AccessLevel.ADMIN,
-        summary="Create a personal access token for an administrator or a reader",
-        details="Returns 409 if the name already has a token, or if 200 people have one. Names "
+        summary="Create a personal access token",
+        details="Returns 409 if the name has a token that has not expired, or if 200 do. Names "
         "are case-insensitive and have at most 64 characters. They may contain spaces, "
-        "but no slashes, parentheses or leading period.",
-        handler=lambda server, body, _: server.admin.administrators.add(body),
+        "but no slashes, parentheses or leading period. The token cannot outlive the caller's "
+        "own. Anyone who has signed in at the identity provider can create one with their own "
+        "name and role, which replaces their earlier one. Their tokens last at most 30 days.",
+        handler=_add_token,
         request=AdministratorRequest,
         responses={201: AdministratorToken},
         problems={409: (DenialCode.INVALID_REQUEST,), **NOT_COMMITTED},

@@ -24,6 +24,7 @@ from licraft.cli.flexnet.report import (
     LicenseLine,
     LicenseServerSystem,
 )
+from licraft.errors import NotAuthorized
 from licraft.errors import UnknownFeature as NoSuchFeature
 from licraft.schema.checkouts import AuthorizationView, ClientInfo
 from licraft.schema.features import FeatureView
@@ -58,6 +59,8 @@ class OfflineAndReservedSeats:
     rules: dict[str, list[RuleView]]
     """The policy rules of each feature that has reserved seats."""
     bookings: list[BookingView]
+    is_hidden: bool = False
+    """Whether the caller may see no names, so that these seats can only be counted."""
 
     @classmethod
     def fetch(cls, client: Client, features: list[FeatureView]) -> OfflineAndReservedSeats:
@@ -66,15 +69,18 @@ class OfflineAndReservedSeats:
         Each kind is fetched only if one of `features` may have such seats.
         """
         is_product_in_use = any(_has_only_prices(f) and f.in_use for f in features)
-        return cls(
-            client.offline()
-            if is_product_in_use or any(f.seat_counts.offline for f in features)
-            else [],
-            {f.feature: client.rules(f.feature).rules for f in features if f.reserved},
-            client.bookings()
-            if is_product_in_use or any(f.seat_counts.booked for f in features)
-            else [],
-        )
+        try:
+            return cls(
+                client.offline()
+                if is_product_in_use or any(f.seat_counts.offline for f in features)
+                else [],
+                {f.feature: client.rules(f.feature).rules for f in features if f.reserved},
+                client.bookings()
+                if is_product_in_use or any(f.seat_counts.booked for f in features)
+                else [],
+            )
+        except NotAuthorized:
+            return cls([], {}, [], is_hidden=True)
 
     def build_report_entries(
         self, feature: FeatureView, server: FlexnetServer, now: datetime
@@ -84,6 +90,9 @@ class OfflineAndReservedSeats:
         Offline checkouts appear as borrowed licenses, and idle reserved or booked seats as
         reservations. These seats belong to no particular server, so they are listed under `server`.
         """
+        counts = feature.seat_counts
+        if self.is_hidden and (hidden := counts.offline + counts.booked + feature.reserved):
+            yield FlexnetReservation(hidden, "GROUP", "hidden", server)
         for seats in self.offline:
             if _count_in_section(seats, feature) and not seats.written_off:
                 yield _build_offline_holder(seats, feature, server, now)
@@ -92,7 +101,8 @@ class OfflineAndReservedSeats:
             if rule.idle:
                 yield FlexnetReservation(rule.idle, *_format_reservation_owner(rule.people), server)
         # A rule that reserves a product is not among the rules of its units.
-        if feature.products and (rest := feature.reserved - sum(rule.idle for rule in rules)) > 0:
+        rest = feature.reserved - sum(rule.idle for rule in rules)
+        if feature.products and rest > 0 and not self.is_hidden:
             yield FlexnetReservation(rest, "GROUP", "products", server)
         for booking in self.bookings:
             idle = sum(_count_idle_booked(each, feature) for each in booking.features)

@@ -39,6 +39,11 @@ _SETTINGS = ("pool", "shown_as", "ttl", "contact", "contacts", "public", "public
     help="What is visible without a token: nothing, seat counts, or also the holders' names.",
 )
 @click.option(
+    "--desktops",
+    type=click.Choice(["seats", "names"]),
+    help="What the client token shows: seats without any names, or also who holds or waits now.",
+)
+@click.option(
     "--mute",
     metavar="TOPICS",
     help=(
@@ -66,6 +71,7 @@ def set_pool(
     contact: str | None,
     feature: str | None,
     public: str | None,
+    desktops: str | None,
     mute: str | None,
     mail_to: str | None,
     backup_interval: float | None,
@@ -86,9 +92,9 @@ def set_pool(
     The contact appears in denials, in `licraft why` and in the web UI. The pool-wide contact is
     also shown to users who have no token.
 
-    A contact has at most 200 characters. In a new pool, --public is `nothing`. JSON fields: `pool`,
-    `shown_as`, `ttl`, `grace`, `contact`, `contacts`, `public`, `public_names` and, once it is
-    set, `backup_interval`.
+    A contact has at most 200 characters. In a new pool, --public is `nothing` and --desktops is
+    `names`. JSON fields: `pool`, `shown_as`, `ttl`, `grace`, `contact`, `contacts`, `public`,
+    `public_names` and, once they are set, `backup_interval` and `client_names`.
 
     \b
     licraft pool set --ttl 10m
@@ -97,11 +103,11 @@ def set_pool(
     """
     if feature is not None and contact is None:
         raise click.UsageError("--feature requires --contact")
-    values = ttl, grace, name, contact, public, mute, mail_to, backup_interval
+    values = ttl, grace, name, contact, public, desktops, mute, mail_to, backup_interval
     if all(value is None for value in values):
         raise click.UsageError(
-            "nothing to change: give --ttl, --grace, --name, --contact, --public, --mute, "
-            "--mail-to or --backup-interval"
+            "nothing to change: give --ttl, --grace, --name, --contact, --public, --desktops, "
+            "--mute, --mail-to or --backup-interval"
         )
     muted = _split_list_option(mute)
     addresses = _split_list_option(mail_to)
@@ -118,6 +124,7 @@ def set_pool(
             contacts=None if feature is None else {feature: contact or ""},
             public=None if public is None else public != "nothing",
             public_names=None if public is None else public == "names",
+            client_names=None if desktops is None else desktops == "names",
             muted=muted,
             mail_to=addresses,
             backup_interval=backup_interval,
@@ -128,6 +135,9 @@ def set_pool(
     if seen.backup_interval is not UNSET:
         settings["backup_interval"] = seen.backup_interval
     lines = list(_describe_settings(seen))
+    if desktops or seen.client_names is False:
+        settings["client_names"] = names = seen.client_names is not False
+        lines.append(f"desktops see {'who holds or waits for seats' if names else 'no names'}")
     if grace is not None:
         lines.append(f"grace for suspended jobs: {format_duration(grace)}")
     if backup_interval:

@@ -122,12 +122,14 @@ class AsyncAccessMethods(AsyncMethodsBase):
             await self._send_request("GET", "/v1/administrators", AdministratorList)
         ).administrators
 
-    async def add_administrator(self, name: str, role: str) -> AdministratorToken:
-        """Create a personal access token for an administrator.
+    async def add_administrator(
+        self, name: str, role: str, *, expires_in: float | None = None
+    ) -> AdministratorToken:
+        """Create a personal access token, which is valid for `expires_in` seconds if that is given.
 
-        `role` is `reads` for read-only access, or `administers` to allow changes too.
+        `role` is `helpdesk`, `reads` for read-only access, or `administers` to allow every change.
         """
-        request = AdministratorRequest(name, role)
+        request = AdministratorRequest(name, role, expires_in)
         return await self._send_mutating_request(
             "POST", "/v1/administrators", AdministratorToken, request
         )

@@ -109,6 +109,7 @@ class AsyncPoolMethods(AsyncMethodsBase):
         old_ca_expires: str | None = None,
         grace: float | None = None,
         backup_interval: float | None = None,
+        client_names: bool | None = None,
     ) -> PoolView:
         """Change the pool's settings, like `licraft pool set`. Idempotent."""
         named = None if contacts is None else dict(contacts)
@@ -124,6 +125,7 @@ class AsyncPoolMethods(AsyncMethodsBase):
             old_ca_expires,
             grace,
             backup_interval,
+            client_names,
         )
         return await self._send_mutating_request("PUT", "/v1/pool", PoolView, request)
 

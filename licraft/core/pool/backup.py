@@ -78,6 +78,7 @@ def extract_backup(state: PoolState) -> PoolState:
         contacts=dict(state.contacts),
         public=state.public,
         public_names=state.public_names,
+        client_names=state.client_names,
         muted=state.muted,
         mail_to=state.mail_to,
         past_policies=dict(state.past_policies),

@@ -347,6 +347,13 @@ class PoolState:
     revisions: Revisions = field(default_factory=Revisions, metadata=added_in_version(9))
     past_policies: dict[int, PastPolicy] = field(default_factory=dict, metadata=added_in_version(9))
     """The replaced policies by number, oldest first."""
+    client_names: bool = field(default=True, metadata=added_in_version(9))
+    """Whether the client token may see who holds or waits for seats."""
+
+    @property
+    def guests_see_names(self) -> bool:
+        """Whether names are public. Guests never see more than the client token does."""
+        return self.public_names and self.client_names
 
     @property
     def instances(self) -> tuple[PoolInstance, ...]:

@@ -7,7 +7,7 @@ from licraft.core.command_outcomes import (
     DenialCode,
     refused_outcome,
 )
-from licraft.core.log.commands import AddAdministrator, RemoveAdministrator
+from licraft.core.log.commands import AddAdministrator, RecordRefusedTokens, RemoveAdministrator
 from licraft.core.log.events import Event
 from licraft.core.pool.administrators import MAX_ADMINISTRATORS, Administrator
 from licraft.core.pool.state import PoolState
@@ -21,12 +21,17 @@ def add_administrator(
     """Add an administrator and the hash of their access token, unless the name is taken."""
     if not state.is_formed:
         return NO_EFFECT
-    if command.name in state.administrators:
+    people, now_s = state.administrators, state.median_wall_clock_s
+    known = people.get(command.name)
+    if known is not None and not known.is_replaceable(now_s, command.subject):
         return refused_outcome(DenialCode.INVALID_REQUEST)
-    if len(state.administrators) >= MAX_ADMINISTRATORS:
-        return refused_outcome(DenialCode.LIMIT_REACHED)
-    state.administrators[command.name] = Administrator(
-        command.role, command.sha256, state.median_wall_clock_s
+    if known is None and len(people) >= MAX_ADMINISTRATORS:
+        expired = [name for name, each in people.items() if each.is_replaceable(now_s)]
+        if not expired:
+            return refused_outcome(DenialCode.LIMIT_REACHED)
+        del people[min(expired)]
+    people[command.name] = Administrator(
+        command.role, command.sha256, now_s, command.expires_s, command.subject
     )
     return DONE
 
@@ -41,3 +46,11 @@ def remove_administrator(
         if state.administrators.pop(command.name, None)
         else refused_outcome(DenialCode.NOT_FOUND)
     )
+
+
+@rule_for(RecordRefusedTokens)
+def audit_refused_tokens(
+    state: PoolState, command: RecordRefusedTokens, events: list[Event]
+) -> CommandOutcome:
+    """Do nothing: `RecordRefusedTokens` exists only to produce an audit record."""
+    return DONE

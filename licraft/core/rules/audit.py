@@ -153,6 +153,7 @@ def _describe_affected_state(state: PoolState, command: Command) -> dict[str, st
             **{f"contact {n}".strip(): state.contacts.get(n, "") for n, _ in command.contacts},
             "public": _format_value(state.public),
             "public names": _format_value(state.public_names),
+            "client names": _format_value(state.client_names),
             "muted": _format_value(state.muted),
             "mail to": _format_value(state.mail_to),
             "backup interval": f"{state.backup_interval_s or 0:.0f}",

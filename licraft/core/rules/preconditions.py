@@ -159,6 +159,7 @@ def _read_settings(state: PoolState, command: SetPool) -> dict[str, str]:
         ("the pool's display name", command.shown_as, state.shown_as),
         ("guest access", command.public, guests),
         ("guest access", command.public_names, guests),
+        ("what desktops see", command.client_names, "names" if state.client_names else "seats"),
         ("the muted topics", command.muted, ", ".join(sorted(state.muted))),
         ("the email recipients", command.mail_to, ", ".join(sorted(state.mail_to))),
         (

@@ -115,6 +115,7 @@ def _restore_settings(state: PoolState, saved_state: PoolState, events: list[Eve
     notices = (saved_state.muted, saved_state.mail_to)
     settings = SetPool(ttl_s, saved_state.shown_as, contacts, *public, *notices)
     update_pool_settings(state, settings, events)
+    state.client_names &= saved_state.client_names  # An older backup must not reveal names.
     if state.version >= JOB_GRACE_SINCE:
         is_upgraded = state.version >= GRACE_UPGRADE_SINCE
         grace_s = saved_state.upgraded_grace_s if is_upgraded else saved_state.grace_s

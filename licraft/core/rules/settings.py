@@ -51,10 +51,9 @@ def update_pool_settings(state: PoolState, command: SetPool, events: list[Event]
         state.shown_as = command.shown_as
     contacts = state.contacts | dict(command.contacts)
     state.contacts = {feature: text for feature, text in contacts.items() if text}
-    if command.public is not None:
-        state.public = command.public
-    if command.public_names is not None:
-        state.public_names = command.public_names
+    for name in ("public", "public_names", "client_names"):
+        if (is_visible := getattr(command, name)) is not None:
+            setattr(state, name, is_visible)
     if command.muted is not None:
         state.muted = tuple(dict.fromkeys(command.muted))
     if command.mail_to is not None:

@@ -49,6 +49,7 @@ from licraft.server.checkout.eligibility.client_origin import act_as_holder, cap
 from licraft.server.checkout.eligibility.named_users import check_named_user
 from licraft.server.checkout.eligibility.pricing import Pricing
 from licraft.server.checkout.hold_commits import HoldCommitter
+from licraft.server.checkout.model.denial_helpers import describe_owner
 from licraft.server.checkout.model.responses import ResponseBuilder
 from licraft.server.checkout.model.seat_request import SeatRequest
 from licraft.server.checkout.multi_feature import MultiFeatureHandler
@@ -149,7 +150,7 @@ class BookingManager:
         if is_own and (request.features, from_s) == (booking.features, booking.from_s):
             until_s = booking.until_s - booking.duration_s + round(request.seconds)
             return await self._change_and_respond(job, booking, {}, until_s, request)
-        whose = "" if is_own else f" for {_booking_user(booking) or 'nobody'}"
+        whose = "" if is_own else f" for {describe_owner(self._state, booking)}"
         detail = f"job {job} already has a different booking{whose}: end that booking first"
         detail += ", or change it" if is_own and from_s == booking.from_s else ""
         return 400, Problem(400, DenialCode.INVALID_REQUEST, detail, field="id")
@@ -303,7 +304,7 @@ class BookingManager:
         if booking is None:
             return 404, Problem(404, DenialCode.NOT_FOUND, f"job {job} has no booking")
         if not is_same_user(user, _booking_user(booking)):
-            whose = _booking_user(booking) or "nobody"
+            whose = describe_owner(self._state, booking)
             detail = f"the booking of job {job} is for {whose}, not for {user or 'nobody'}"
             return 403, Problem(403, DenialCode.NOT_AUTHORIZED, detail)
         try:
@@ -455,7 +456,7 @@ class BookingManager:
         client = client_fields(request.client)
         booking = self._state.bookings.get(job)
         if booking is not None and not is_same_user(client.user, _booking_user(booking)):
-            whose = _booking_user(booking) or "nobody"
+            whose = describe_owner(self._state, booking)
             detail = f"the booking of job {job} is for {whose}: this needs the admin token"
             return Problem(403, DenialCode.NOT_AUTHORIZED, detail)
         return await self.end(job)

@@ -1,6 +1,8 @@
 """Explains which servers keep the pool at an older state version, and what to do."""
 
+from licraft.core.command_outcomes import DenialCode
 from licraft.core.pool.state import PoolState
+from licraft.schema.problems import Problem
 
 
 def describe_upgrade_steps(state: PoolState, version: int) -> str:
@@ -13,3 +15,12 @@ def describe_upgrade_steps(state: PoolState, version: int) -> str:
     }
     steps = [f"{step} {', '.join(names)}" for step, names in names_by_step.items() if names]
     return ", and ".join(steps)
+
+
+def require_state_version(state: PoolState, version: int, what: str) -> Problem | None:
+    """Return an error if the pool is still too old for `what`, or else None."""
+    if state.version >= version:
+        return None
+    steps = describe_upgrade_steps(state, version) or "wait a few seconds"
+    detail = f"the pool does not support {what} yet: first {steps}"
+    return Problem(409, DenialCode.INVALID_REQUEST, detail)

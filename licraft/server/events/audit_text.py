@@ -16,6 +16,7 @@ _ACTIONS = {
     "set_pool": "set {settings}",
     "add_administrator": "created a token for {name} ({role})",
     "remove_administrator": "revoked the token of {name}",
+    "record_refused_tokens": "was refused {tokens} at {server}, most recently because {reason}",
     "assign_user": "added {user} to the named users of {feature}",
     "remove_user": "removed {user} from the named users of {feature}",
     "remove_authorization": "revoked a checkout of an unknown holder",
@@ -59,6 +60,7 @@ _SETTINGS = {
     "contacts": "the contacts",
     "public": "guest access",
     "public_names": "guest access to names",
+    "client_names": "what desktops see",
     "muted": "the notification topics",
     "mail_to": "the email recipients",
     "backup_interval_s": "the backup interval",
@@ -96,6 +98,8 @@ def _describe_action(action: str, params: dict[str, str], unit_of: Callable[[str
         count, feature = int(params["count"]), params["feature"]
         words["seats"] = f"{format_count(abs(count), unit_of(feature))} of {feature}"
         words["direction"] = "retired" if count < 0 else "put into service"
+    if "tokens" in params:
+        words["tokens"] = format_count(int(params["tokens"]), "time")
     if "codes" in params:
         words["codes"] = format_count(int(params["codes"]), "code")
     if "settings" in params:

@@ -21,6 +21,7 @@ from licraft.core.log.commands import (
     ForgetTtl,
     RecordBackup,
     RecordFirstUse,
+    RecordRefusedTokens,
     RekeyClaim,
     RemoveUser,
     RenameClaim,
@@ -447,10 +448,12 @@ PLAUSIBLE: dict[type[core.Command], Callable[[Scene], core.Command]] = {
         s.one_of(None, (), ("full", "full", s.new)),
         s.one_of(None, (), (f"{s.new}@example.com",)),
         backup_interval_s=s.one_of(None, 0.0, 86_400.0) if s.state.version >= 6 else None,
+        client_names=s.one_of(None, False, True) if s.state.version >= 9 else None,
     ),
     SetLeaderPriority: lambda s: SetLeaderPriority(
         tuple(s.server.name for _ in range(s.one_of(1, 2)))
     ),
+    RecordRefusedTokens: lambda s: RecordRefusedTokens(s.server.name, 1, s.new),
     RecordBackup: lambda s: RecordBackup(),
     site.SignalServer: lambda s: site.SignalServer(s.server.name, "reload"),
     site.AddAdministrator: lambda s: site.AddAdministrator(

@@ -1,5 +1,6 @@
 """Sends an administrator's HTTP requests to a server that runs in virtual time."""
 
+import copy
 import json
 from dataclasses import dataclass
 
@@ -24,22 +25,38 @@ class Administrator:
 
     def __init__(self, pool, server, name):
         self.name = name
-        access = AccessControl(SharedTokens.from_pair("admin", "client"))
-        self.router = Router([Endpoint(r, pool.server(server), access) for r in ROUTES], WebUi())
+        self.token = "admin"
+        running = pool.server(server)
+        self.access = AccessControl(SharedTokens.from_pair("admin", "client"), running.clock.wall)
+        running.admin.administrators.subscribe_to_access_settings(self.access.set_access_settings)
+        self.router = Router([Endpoint(r, running, self.access) for r in ROUTES], WebUi())
         self.router.enable_relay(pool.server(server).admin.relay)
 
-    async def send(self, call, body="", etag=None) -> Reply:
+    def route(self, call, etag=None):
+        """Return the routed request, or the response that refuses it."""
         method, path = call.split()
-        headers = {b"authorization": b"Bearer admin", b"licraft-user": self.name.encode()}
+        headers = {b"licraft-user": self.name.encode()}
+        if self.token:
+            headers[b"authorization"] = f"Bearer {self.token}".encode()
         if etag is not None:
             headers[b"if-match"] = etag.encode()
-        routed = self.router.route_request(
+        return self.router.route_request(
             Request(method, path.encode(), headers, keep_alive=True), "::1"
         )
-        pending = routed.handle((body if isinstance(body, str) else json.dumps(body)).encode())
+
+    async def send(self, call, body="", etag=None) -> Reply:
+        pending = self.route(call, etag)
+        if not isinstance(pending, Response):
+            pending = pending.handle((body if isinstance(body, str) else json.dumps(body)).encode())
         done = pending if isinstance(pending, Response) else await pending
         tag = dict(done.extra).get(b"etag", b"").decode()
         return Reply(done.status, tag, json.loads(done.body or "{}"))
+
+    def using(self, token):
+        """Return the same person with another token."""
+        other = copy.copy(self)
+        other.token = token
+        return other
 
     async def look(self) -> str:
         return (await self.send("GET /v1/administrators")).etag

@@ -28,6 +28,7 @@ class SetPool(Command):
     mail_to: tuple[str, ...] | None = None
     grace_s: float | None = field(default=None, metadata=added_in_version(6))
     backup_interval_s: float | None = field(default=None, metadata=added_in_version(6))
+    client_names: bool | None = field(default=None, metadata=added_in_version(9))
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,6 +64,8 @@ class AddAdministrator(Command):
     name: str
     role: str
     sha256: str
+    expires_s: int | None = field(default=None, metadata=added_in_version(9))
+    subject: str = field(default="", metadata=added_in_version(9))
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,6 +75,17 @@ class RemoveAdministrator(Command):
     SINCE: ClassVar[int] = 3
 
     name: str
+
+
+@dataclass(frozen=True, slots=True)
+class RecordRefusedTokens(Command):
+    """Record in the audit log that a server refused `count` credentials, the last for `reason`."""
+
+    SINCE: ClassVar[int] = 9
+
+    at: str
+    count: int
+    reason: str
 
 
 @dataclass(frozen=True, slots=True)

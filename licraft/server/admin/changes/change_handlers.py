@@ -38,6 +38,7 @@ from licraft.core.log.commands import (
     SetOldCa,
     SetPool,
 )
+from licraft.core.pool.administrators import ACCESS_LIMITS_SINCE
 from licraft.core.pool.policy import NO_POLICY, PolicyFile
 from licraft.core.pool.state import PoolState
 from licraft.core.rules.membership import MAX_PAST_NAMES, MAX_SERVERS
@@ -96,6 +97,7 @@ from licraft.server.consensus.preconditions import (
     check_precondition,
     refuse_outdated,
 )
+from licraft.server.consensus.upgrade_hints import require_state_version
 from licraft.server.context import ServerContext
 from licraft.server.license.ending_checkouts import HolderLister, describe_ending_checkouts
 from licraft.server.license.expiry import format_truncated_list
@@ -348,6 +350,14 @@ class AdminChangeHandlers:
             )
             if text.strip() and not is_known:
                 return self._responses.unknown_feature_error(feature, state)
+        if request.client_names is False and (
+            problem := require_state_version(state, ACCESS_LIMITS_SINCE, "hiding names")
+        ):
+            return problem
+        client_names = state.client_names if request.client_names is None else request.client_names
+        if request.public_names and not client_names:
+            detail = "guests cannot see names while desktops do not: also set --desktops names"
+            return Problem(409, DenialCode.INVALID_REQUEST, detail, field="public_names")
         if (day := request.old_ca_expires) is not None:
             outcome = await self.commit(SetOldCa(day))
             if isinstance(outcome, Problem):
@@ -371,6 +381,7 @@ class AdminChangeHandlers:
             to,
             request.grace,
             request.backup_interval,
+            request.client_names,
         )
         outcome = await self.commit(command)
         if isinstance(outcome, Problem):

@@ -27,6 +27,7 @@ from licraft.core.log.commands import (
     SetPool,
     SetSiteLimits,
 )
+from licraft.core.pool.administrators import ACCESS_LIMITS_SINCE
 from licraft.core.pool.backup import extract_backup
 from licraft.core.pool.policy import NO_POLICY
 from licraft.core.pool.state import JOB_GRACE_SINCE, PoolState
@@ -238,6 +239,10 @@ def _diff_pool_settings(
         grace_s = saved_state.upgraded_grace_s
         grace = format_duration(grace_s), format_duration(current.grace_s)
         yield from _diff_if_changed("grace", *grace, SetPool(grace_s=grace_s))
+    if min(saved_state.version, current.version) >= ACCESS_LIMITS_SINCE:
+        new, old = ("names" if each.client_names else "seats" for each in (saved_state, current))
+        desktops = SetPool(client_names=saved_state.client_names)
+        yield from _diff_if_changed("visible to desktops", new, old, desktops)
     for name in sorted(saved_state.contacts.keys() | current.contacts.keys()):
         what = f"contact for {name}" if name else "contact"
         new = to_safe_line(saved_state.contacts.get(name, ""))

@@ -84,6 +84,8 @@ class DenialHolders:
         # licraft's own clients send a process ID. Other programs can list the holders themselves.
         if not (is_full and denial.in_use != 0 and request.client and request.client.pid):
             return ""
+        if not self._context.state.client_names:
+            return ""
         feature = request.client_request.feature
         query = CheckoutQuery("", feature, limit=_MAX_LISTED)
         listings = await self._search(("all", feature), partial(self._query_servers, query))
@@ -159,6 +161,8 @@ class DenialHolders:
 
         Offline checkouts, bookings and leases count too.
         """
+        if not self._context.state.client_names:
+            return ""
         feature = request.feature
         query = LargestCheckoutQuery("", feature)
         answers = await self._search(("largest", feature), partial(self._query_servers, query))

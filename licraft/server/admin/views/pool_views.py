@@ -150,7 +150,8 @@ class PoolViews:
             contact=state.contacts.get("", ""),
             contacts={feature: text for feature, text in state.contacts.items() if feature},
             public=state.public,
-            public_names=state.public_names,
+            public_names=state.guests_see_names,
+            client_names=UNSET if state.client_names else False,
             concerns=alerts + advice,
             removed=dict(Counter(state.past_names)),
             instances=[

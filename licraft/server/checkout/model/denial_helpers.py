@@ -3,7 +3,9 @@
 from typing import Any
 
 from licraft.core.command_outcomes import DenialCode
+from licraft.core.pool.state import PoolState
 from licraft.core.seat_counts import SEAT
+from licraft.core.seats.pool_held_seats import Booking
 from licraft.schema.checkouts import CheckoutRequest
 from licraft.schema.problems import (
     NAMED_USERS,
@@ -21,6 +23,7 @@ from licraft.schema.problems import (
     Problem,
 )
 from licraft.util.plurals import format_count
+from licraft.util.text_input import sanitize_name
 
 _REMEDY_BY_CAUSE: dict[str | None, str] = {
     PRODUCT_CAP: "a price code that allows more seats of the product, or waiting for one",
@@ -108,6 +111,12 @@ def describe_seats(count: int, unit: str, which: str = "") -> str:
     """Return `2 seats are`, or with `which` a text such as `1 seat for 2026 is`."""
     which = which and f" {which}"
     return format_count(count, f"{unit}{which} is", f"{unit}s{which} are")
+
+
+def describe_owner(state: PoolState, booking: Booking) -> str:
+    """Name a booking's user in an error for someone else, if the pool shows names to clients."""
+    user = sanitize_name(booking.client.user)
+    return (user or "nobody") if state.client_names else "another user"
 
 
 def build_feature_denial(

@@ -26,7 +26,7 @@ from licraft.core.seats.pool_held_seats import (
 from licraft.policies.policy import QuotaDemand
 from licraft.schema.problems import Problem
 from licraft.server.checkout.eligibility.policy_evaluator import CLIENT_ADDRESS
-from licraft.server.checkout.model.denial_helpers import build_feature_denial
+from licraft.server.checkout.model.denial_helpers import build_feature_denial, describe_owner
 from licraft.server.checkout.model.grant_plan import GrantKind, GrantPlan
 from licraft.server.checkout.model.responses import ResponseBuilder
 from licraft.server.checkout.model.seat_request import SeatRequest
@@ -101,7 +101,7 @@ class JobStepManager:
         if seats is None:
             return self._responses.unknown_feature_error(feature, state)
         if not is_same_user(user, client.user):
-            detail = f"the booking of job {job} is for {user or 'nobody'}"
+            detail = f"the booking of job {job} is for {describe_owner(state, state.bookings[job])}"
             return build_feature_denial(
                 403, DenialCode.NOT_AUTHORIZED, feature, detail, field="booking"
             )
