@@ -158,7 +158,11 @@ class Endpoint:
     def _encode(self, result: Any) -> Response:
         status, body = result if type(result) is tuple else (self._success_status, result)
         # Not a redacted variant of the route, or changing the setting would abort waiting requests.
-        if type(body) is Problem and self._is_for_clients and not self._server.state.client_names:
+        if (
+            type(body) is Problem
+            and self._is_for_clients
+            and not self._server.state.clients_see_names
+        ):
             body = hide_quoted_rules(body)
         return build_response(status, body, self.route.media_type)
 

@@ -351,9 +351,14 @@ class PoolState:
     """Whether the client token may see who holds or waits for seats."""
 
     @property
+    def clients_see_names(self) -> bool:
+        """Whether `client_names` is on, both here and at the parent pool of a site."""
+        return self.client_names and not (self.uplink and self.uplink.hides_names)
+
+    @property
     def guests_see_names(self) -> bool:
         """Whether names are public. Guests never see more than the client token does."""
-        return self.public_names and self.client_names
+        return self.public_names and self.clients_see_names
 
     @property
     def instances(self) -> tuple[PoolInstance, ...]:

@@ -185,6 +185,7 @@ def accept_lease(state: PoolState, command: AcceptLease, events: list[Event]) ->
     uplink.delegation = command.delegation
     uplink.scarce = command.scarce
     uplink.taken = dict(command.taken)
+    uplink.hides_names = command.hides_names
     state.site_membership = replace(state.site_membership, replaces=False, was_refused=False)
     if state.version >= _PARENT_GRACE_SINCE:
         uplink.grace_s = command.grace_s

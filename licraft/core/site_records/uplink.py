@@ -116,6 +116,8 @@ class Uplink:
     """The parent's `expiry_grace`, unless either pool is too old for it."""
     turns: dict[str, tuple[str, ...]] = field(default_factory=dict, metadata=added_in_version(5))
     """For the features that other pools wait for: the tickets of the requests whose turn it is."""
+    hides_names: bool = field(default=False, metadata=added_in_version(9))
+    """Whether the parent shows no names to the client token, which it shares with its sites."""
 
     def length_for(self, feature: str) -> int:
         """Return for how long after the accepted request the feature's seats may be used."""

@@ -237,6 +237,7 @@ class LeaseAnswer(Struct, tag=True):
     served: dict[str, list[str]] = {}
     counts_holders: bool = False
     """Whether the parent counts `FeatureReport.running`, so that no holder needs a second seat."""
+    hides_names: bool = False
 
 
 class WatchRequest(SiteRequest):

@@ -4,6 +4,7 @@ import asyncio
 import json
 
 from support.virtual.api_administrator import Administrator
+from support.virtual.sites import Company
 
 from licraft.api import redaction
 from licraft.testing import InProcessPool
@@ -129,3 +130,20 @@ async def test_no_denial_names_a_colleague_once_names_are_hidden():
         admin = Administrator(pool, "alpha", "ann")
         assert (await admin.send("PUT /v1/saved", saved)).status == 204
         assert not (await admin.using("client").send("GET /v1/me")).body["sees_names"]
+
+
+async def test_a_site_hides_names_while_its_parent_does():
+    async with Company() as company:
+        lyon = await company.add_site()
+        await company.hold(lyon, user="secret-holder")
+        admin = Administrator(company.parent, "alpha", "ann")
+        at_site = Administrator(lyon, lyon.names[0], "ann")
+        site = lyon.server(lyon.names[0])
+        for has_names in (False, True):
+            await admin.send("PUT /v1/pool", {"client_names": has_names})
+            await lyon.until(lambda on=has_names: site.state.clients_see_names == on, 600)
+            for person in (admin, at_site):
+                found = await person.using("client").send("GET /v1/authorizations?sites=true")
+                assert (found.body["total"], "secret" in str(found)) == (1, has_names)
+            shown = await at_site.send("PUT /v1/pool", {"client_names": True})
+            assert shown.status == (200 if has_names else 409)

@@ -95,6 +95,7 @@ class AcceptLease(Command):
     catalog: NewCatalog | None
     taken: tuple[tuple[str, int], ...] = ()
     grace_s: float | None = field(default=None, metadata=added_in_version(5))
+    hides_names: bool = field(default=False, metadata=added_in_version(9))
 
 
 @dataclass(frozen=True, slots=True)

@@ -77,7 +77,12 @@ class AdministratorRegistry:
     def publish_if_changed(self) -> None:
         """Pass the access settings to the subscriber if they have changed."""
         state = self._context.state
-        settings = state.public, state.guests_see_names, state.contact_for(""), state.client_names
+        settings = (
+            state.public,
+            state.guests_see_names,
+            state.contact_for(""),
+            state.clients_see_names,
+        )
         if (
             self._subscriber is not None
             and AccessSettings(state.administrators, *settings) != self._published

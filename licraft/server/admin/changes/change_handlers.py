@@ -354,9 +354,12 @@ class AdminChangeHandlers:
             problem := require_state_version(state, ACCESS_LIMITS_SINCE, "hiding names")
         ):
             return problem
-        client_names = state.client_names if request.client_names is None else request.client_names
-        if request.public_names and not client_names:
-            detail = "guests cannot see names while desktops do not: also set --desktops names"
+        if request.client_names and state.uplink and state.uplink.hides_names:
+            detail = "the parent pool hides names from desktops: change that setting there"
+            return Problem(409, DenialCode.INVALID_REQUEST, detail, field="client_names")
+        names = state.clients_see_names if request.client_names is None else request.client_names
+        if request.public_names and not names:
+            detail = "guests cannot see names while desktops do not: show them to desktops first"
             return Problem(409, DenialCode.INVALID_REQUEST, detail, field="public_names")
         if (day := request.old_ca_expires) is not None:
             outcome = await self.commit(SetOldCa(day))

@@ -84,7 +84,7 @@ class DenialHolders:
         # licraft's own clients send a process ID. Other programs can list the holders themselves.
         if not (is_full and denial.in_use != 0 and request.client and request.client.pid):
             return ""
-        if not self._context.state.client_names:
+        if not self._context.state.clients_see_names:
             return ""
         feature = request.client_request.feature
         query = CheckoutQuery("", feature, limit=_MAX_LISTED)
@@ -161,7 +161,7 @@ class DenialHolders:
 
         Offline checkouts, bookings and leases count too.
         """
-        if not self._context.state.client_names:
+        if not self._context.state.clients_see_names:
             return ""
         feature = request.feature
         query = LargestCheckoutQuery("", feature)

@@ -151,7 +151,7 @@ class PoolViews:
             contacts={feature: text for feature, text in state.contacts.items() if feature},
             public=state.public,
             public_names=state.guests_see_names,
-            client_names=UNSET if state.client_names else False,
+            client_names=UNSET if state.clients_see_names else False,
             concerns=alerts + advice,
             removed=dict(Counter(state.past_names)),
             instances=[

@@ -116,7 +116,7 @@ def describe_seats(count: int, unit: str, which: str = "") -> str:
 def describe_owner(state: PoolState, booking: Booking) -> str:
     """Name a booking's user in an error for someone else, if the pool shows names to clients."""
     user = sanitize_name(booking.client.user)
-    return (user or "nobody") if state.client_names else "another user"
+    return (user or "nobody") if state.clients_see_names else "another user"
 
 
 def build_feature_denial(

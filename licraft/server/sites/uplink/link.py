@@ -292,6 +292,7 @@ class ParentLink:
             catalog,
             tuple(response.taken.items()),
             grace_s=response.grace_s,
+            hides_names=response.hides_names,
         )
         if not await self._commit(accept):
             return
