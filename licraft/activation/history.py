@@ -17,6 +17,8 @@ RECOVERY = "recovery"
 NEVER = "never"
 PAST_DUE = " (past due)"
 """Follows a fact's `expires` if the fact only takes back the unpaid time after that day."""
+WITH_EARLIER_ORDERS = "earlier orders"
+"""The `expires` of a cancellation that leaves what was paid before the renewal that it names."""
 _NO_END = date.max.toordinal() + 1
 
 
@@ -146,14 +148,25 @@ def _apply_events(events: list[Event]) -> Terms:
             key.apply_order(event)
     last_day = max(key.last_day, key.recovered_day)
     # An order revives any key, and a fact only one that the shop itself has canceled.
-    is_canceled = any(
-        each.time_ms > max(key.ordered_ms, key.stated_ms if each.is_shop else -1)
+    cancellations = [
+        each
         for each in events
         if each.kind == CANCELLATION
-    )
+        and each.time_ms > max(key.ordered_ms, key.stated_ms if each.is_shop else -1)
+    ]
+    if cancellations and all(each.expires for each in cancellations):
+        named = {(RENEWAL, each.name) for each in cancellations}
+        count = next((n for n, each in enumerate(events) if (each.kind, each.name) in named), 0)
+        # A fact may have announced the renewal's period, so only orders give time here.
+        paid = _apply_events(
+            [replace(e, expires="") if e.kind == FACT else e for e in events[:count]]
+        )
+        paid_day = min(paid.last_day or _NO_END, last_day)
+        if not paid.is_canceled and paid_day >= max(each.day for each in cancellations):
+            return paid._replace(last_day=paid_day % _NO_END)
     # A refund of the first order undoes the sale, and only another order can outlast that.
     is_undone = any(e.kind == FIRST_ORDER for e in orders) and all(e.is_refunded for e in orders)
-    is_ended = is_canceled or not last_day or is_undone
+    is_ended = bool(cancellations) or not last_day or is_undone
     return Terms(key.product, key.machines, (last_day or key.first_last_day) % _NO_END, is_ended)
 
 

@@ -124,13 +124,18 @@ class SalesDesk:
             )
 
     def cancel(self, name: str, time_ms: int | None = None) -> Sale:
-        """End a key. Its machines keep their places, in case a later order revives it."""
+        """End a key. Its machines keep their places, in case a later order revives it.
+
+        If a shop names a renewal, the time that earlier orders have paid for stays.
+        """
         with self._store.transaction():
             sale = self._find_target(name)
             events = self._load_history(sale)
             order = name if self._is_shop else ""  # The vendor may have given the key itself.
             if not (self._is_shop and _is_repeated_cancellation(events, order, time_ms)):
                 event = self._build_event(sale, CANCELLATION, order, events, time_ms)
+                if any((each.kind, each.name) == (RENEWAL, order) for each in events):
+                    event.expires = history.WITH_EARLIER_ORDERS
                 self._record(sale, events, event)
             return sale
 
@@ -268,10 +273,7 @@ class SalesDesk:
         """Return the JSON fields of a sale in a list."""
         return {
             "order": sale.name or None,
-            "product": sale.product,
-            "machines": sale.machines,
-            "expires": str(date.fromordinal(sale.last_day)) if sale.last_day else None,
-            "canceled": bool(sale.is_canceled),
+            **_describe_terms(sale),
             "activations": [
                 {
                     "id": each.id,
@@ -305,6 +307,7 @@ class SalesDesk:
                 for each in self._store.list_orders(sale.id)
             ],
             "facts": [_describe_fact(each) for each in events if each.kind == FACT],
+            "shop_terms": self._describe_shop_terms(sale, events),
             "replaced": len(replacements),
             "refused": refusals[-1].number if refusals else 0,
             "refusals": [
@@ -312,6 +315,21 @@ class SalesDesk:
                 for each in refusals
             ],
         }
+
+    def _describe_shop_terms(self, sale: Sale, events: list[Event]) -> dict[str, Any]:
+        """A shop compares these with its own data, to send only what has changed there."""
+        lost = history.infer_events(sale, self._store.list_orders(sale.id), events, self._today)
+        own = (each for each in events + lost if each.is_shop or each.kind == history.RECOVERY)
+        return _describe_terms(history.compute_terms([replace(e, is_refunded=False) for e in own]))
+
+
+def _describe_terms(terms: Sale | history.Terms) -> dict[str, Any]:
+    return {
+        "product": terms.product,
+        "machines": terms.machines,
+        "expires": str(date.fromordinal(terms.last_day)) if terms.last_day else None,
+        "canceled": bool(terms.is_canceled),
+    }
 
 
 def _check_order_name(name: str) -> None:
@@ -332,7 +350,12 @@ def _is_repeated_cancellation(events: list[Event], order: str, time_ms: int | No
     if time_ms is not None:
         return any((each.name, each.time_ms) == (order, time_ms) for each in cancellations)
     ordered_ms = max((e.time_ms for e in _select_orders(events) if e.name == order), default=0)
-    return any(each.time_ms > ordered_ms for each in cancellations)
+    latest_ms = max((each.time_ms for each in _select_orders(events)), default=0)
+    return any(  # That of another renewal may have left this order's time.
+        each.time_ms > ordered_ms
+        and (not each.expires or each.name == order or each.time_ms <= latest_ms)
+        for each in cancellations
+    )
 
 
 def _is_repeated_fact(events: list[Event], fact: Event) -> bool:

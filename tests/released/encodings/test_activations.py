@@ -36,6 +36,13 @@ def test_the_vendor_sees_the_same_sales(folder, sold):
     assert list(data.lost(sold["sales"], listed)) == []
 
 
+def test_each_sale_has_its_key_and_no_terms_of_a_shop(folder, sold):
+    for order, key in sold["keys"].items():
+        words = ["vendor", "activation", "list", order, "--json", "--dir", str(folder / "service")]
+        (sale,) = json.loads(CliRunner().invoke(cli, words, catch_exceptions=False).stdout)["sales"]
+        assert (sale["key"], sale["shop_terms"]["product"]) == (key, "")
+
+
 @pytest.mark.parametrize(("order", "status"), [("unused", 201), ("full", 409), ("canceled", 403)])
 def test_a_key_keeps_its_terms(folder, sold, order, status):
     key = sold["keys"][order]

@@ -128,6 +128,35 @@ def test_late_and_repeated_requests_neither_shorten_nor_end_a_key(shop):
     assert shop.send("refunds", order=4)["canceled"]
 
 
+@pytest.mark.parametrize(
+    ("first", "expected"),
+    [("never", (None, False)), (9, (9, False)), (0, (0, False)), (-1, (400, True))],
+)
+def test_canceling_a_renewal_leaves_the_time_that_was_paid_before(shop, first, expected):
+    now_s, (last_day, is_canceled) = int(time.time()), expected
+    expires = first if first == "never" else str(day(first))
+    shop.send("orders", order=1, expires=expires, time=now_s - 90)
+    if first != "never":  # Shops announce a period before its payment.
+        shop.send("terms", order=1, expires=str(day(400)), time=now_s - 70)
+    shop.send("orders", order=2, renews=1, expires=str(day(400)), machines=3, time=now_s - 60)
+    sale = shop.send("cancellations", order=2, time=now_s)
+    expires = None if last_day is None else str(day(last_day))
+    assert summarize(sale) == ("cad", 3 if is_canceled else 1, expires, is_canceled)
+    assert shop.send("cancellations", order=2) == sale
+    assert shop.send("cancellations", order=1)["canceled"]
+
+
+def test_a_cancellation_that_an_earlier_release_stored_still_ends_the_whole_key(shop):
+    shop.send("orders", order=1, expires="1y")
+    shop.send("orders", order=2, renews=1, expires="1y")
+    shop.send("cancellations", order=2)
+    with closing(sqlite3.connect(shop.directory / "activations.db")) as db, db:
+        db.execute("UPDATE events SET expires = '' WHERE kind = 'cancellation'")
+        db.execute("UPDATE sales SET is_canceled = 1")
+    assert shop.send("terms", order=1, machines=2, time=time.time() + 9)["canceled"]
+    assert not shop.send("terms", order=1, expires="never", time=time.time() + 9)["canceled"]
+
+
 @pytest.mark.parametrize("seed", range(12))
 def test_the_order_and_number_of_a_shops_requests_do_not_matter(shop, seed):
     rng = random.Random(seed)

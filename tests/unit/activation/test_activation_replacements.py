@@ -24,7 +24,7 @@ def test_later_requests_reach_the_new_key_and_never_the_old_one(shop):
         ("orders", {"order": 1, "expires": "10d"}, 20, False),
         ("orders", {"order": 3, "renews": 2, "expires": "10d"}, 30, False),
         ("refunds", {"order": 2}, 20, False),
-        ("cancellations", {"order": 3}, 20, True),
+        ("cancellations", {"order": 1}, 20, True),
         ("terms", {"order": 1, "expires": str(day(5)), "time": time.time() + 60}, 5, False),
     ):
         sale = shop.send(route, **fields)
