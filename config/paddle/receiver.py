@@ -1,5 +1,9 @@
-"""Turns Paddle Billing's webhooks into activation keys: see docs/sell/activation-shop.rst."""
+"""Keeps activation keys equal to what Paddle's API says now: see docs/sell/activation-shop.rst.
 
+A webhook only says which subscription or transaction to read. A daily run reads them all.
+"""
+
+import argparse
 import hashlib
 import hmac
 import json
@@ -10,240 +14,317 @@ import ssl
 import sys
 import threading
 import time
-from contextlib import closing
+from collections.abc import Callable, Iterator
+from contextlib import closing, suppress
+from datetime import UTC, date, datetime
 from email.headerregistry import Address
 from email.message import EmailMessage
 from email.utils import formatdate, make_msgid
+from functools import cache
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from os import environ
+from pathlib import Path
 from typing import Any
 from urllib.error import HTTPError
-from urllib.parse import quote
+from urllib.parse import quote, urlsplit
 from urllib.request import Request, urlopen
 
-Json = dict[str, Any]
-Items = dict[str, list[Json]]  # Paddle's items, by product or by order.
-SHOP = environ.get("SERVICE_URL", "http://127.0.0.1:7790") + "/v1", environ["SHOP_TOKEN"]
-PADDLE = environ["PADDLE_API_URL"].rstrip("/"), environ["PADDLE_API_KEY"]
-SECRET, SENDER, SMTP_HOST = environ["PADDLE_SECRET"], environ["MAIL_FROM"], environ["SMTP_HOST"]
-PRODUCTS = dict(pair.split("=") for pair in environ.get("PADDLE_PRODUCTS", "").split())
-TIMEOUT_S = 4  # Paddle waits for 5 s, and then retries.
-MAIL_RETRY_S = 300
+from entitlement import NEVER, UNLICENSED, Json, Keys, Terms, compute_keys
+
+try:
+    SHOP = environ.get("SERVICE_URL", "http://127.0.0.1:7790") + "/v1", environ["SHOP_TOKEN"]
+    PADDLE = environ["PADDLE_API_URL"].rstrip("/"), environ["PADDLE_API_KEY"]
+    SECRET, SELL_SINCE = environ["PADDLE_SECRET"], str(date.fromisoformat(environ["SELL_SINCE"]))
+    SENDER, ALERT_TO = environ["MAIL_FROM"], environ["ALERT_TO"]
+    SMTP_HOST, SMTP_PORT = environ["SMTP_HOST"], int(environ.get("SMTP_PORT", "587"))
+    PRODUCTS = dict(pair.split("=") for pair in environ.get("PADDLE_PRODUCTS", "").split())
+except KeyError as missing:
+    sys.exit(f"{missing} is not set: add it to /etc/licraft-paddle.env")
+except ValueError as invalid:
+    sys.exit(f"check SELL_SINCE (YYYY-MM-DD), SMTP_PORT and PADDLE_PRODUCTS (ID=NAME): {invalid}")
+
+RETRY_S, ALERT_AFTER_S, DAY_S = 300, 3600, 86_400
+API_KEY_WARNING_S = 14 * DAY_S
+IMPLICIT_TLS_PORTS = (465, 2465)
 MAX_MACHINES = 1000  # The service's limit for one key.
-LOCK = threading.Lock()  # One event at a time, because each reads sales and then changes them.
-DB_PATH = environ.get("STATE_DIRECTORY", ".") + "/receiver.db"
-DB = sqlite3.connect(DB_PATH, isolation_level=None, check_same_thread=False)
-DB.execute("CREATE TABLE IF NOT EXISTS payments (id PRIMARY KEY, json)")
-DB.execute("CREATE TABLE IF NOT EXISTS mail (key_hash PRIMARY KEY, sale, customer, event, due_s)")
+DAILY_RUN, API_KEY = "the daily run", "Paddle's API key"
+LISTS = "subscriptions?per_page=200", "transactions?subscription_id=null&status=completed"
+HINT = 0  # The due time of a task that a webhook has queued, which puts it first.
+DB_PATH = Path(environ.get("STATE_DIRECTORY", "."), "receiver.db")
+SCHEMA = """
+CREATE TABLE IF NOT EXISTS tasks (id PRIMARY KEY, due_s);
+CREATE TABLE IF NOT EXISTS products (sale PRIMARY KEY, product);
+CREATE TABLE IF NOT EXISTS problems (subject PRIMARY KEY, error, alert_s);
+-- due_s is NULL once a key is sent. Only release 1.2 has used `event`.
+CREATE TABLE IF NOT EXISTS mail (key_hash PRIMARY KEY, sale, customer, event, due_s);
+CREATE INDEX IF NOT EXISTS mail_by_time ON mail (due_s);
+"""
+DB_LOCK = threading.Lock()
+db: sqlite3.Connection
+is_dry_run = False
+
+
+class NotFound(OSError):
+    """An API does not know an ID."""
+
+
+def open_database(*, is_copy: bool = False) -> None:
+    """Commands work on a copy in memory, so they can run as root beside the receiver."""
+    global db
+    path = ":memory:" if is_copy else DB_PATH
+    db = sqlite3.connect(path, isolation_level=None, check_same_thread=False)
+    if is_copy and DB_PATH.exists():
+        with closing(sqlite3.connect(DB_PATH)) as original:
+            original.backup(db)
+    db.executescript(SCHEMA)
+
+
+def sql(query: str, *values: Any) -> list[Any]:
+    """Run one statement, from any thread."""
+    with DB_LOCK:
+        return db.execute(query, values).fetchall()
 
 
 def log(text: str) -> None:
-    """Write one line, whatever characters an event contains."""
+    """Write one line, whatever characters the text contains."""
     sys.stderr.write(text[:1000].encode("unicode_escape").decode() + "\n")
 
 
-def call(api: tuple[str, str], path: str, **fields: Any) -> Json:
-    """POST the fields, or GET if there are none. An unknown order gives an empty result."""
-    headers = {"Authorization": f"Bearer {api[1].strip()}", "User-Agent": "licraft-paddle"}
+def call(api: tuple[str, str], path: str, attempts: int = 3, **fields: Any) -> Json:
+    """POST the fields, or GET if there are none. Raises OSError."""
+    headers = {"Authorization": f"Bearer {api[1].strip()}", "Paddle-Version": "1"}
+    headers["User-Agent"] = "licraft-paddle"
     body = json.dumps(fields).encode() if fields else None
     try:
-        with urlopen(Request(f"{api[0]}/{quote(path)}", body, headers), timeout=TIMEOUT_S) as reply:
+        with urlopen(Request(f"{api[0]}/{path}", body, headers), timeout=30) as reply:
             return dict(json.load(reply))
     except HTTPError as error:
-        reason = error.read(600).decode(errors="replace")
-        if api is SHOP and not fields and error.code == 404 and "API is off" not in reason:
-            return {}
-        raise OSError(f"{api[0]}/{path} returned {error.code}: {reason}") from None
+        with error:
+            reason = error.read(600).decode(errors="replace")
+        if error.code == 429 and attempts > 1:
+            time.sleep(min(float(error.headers.get("Retry-After", 60)), RETRY_S))
+            return call(api, path, attempts - 1, **fields)
+        is_unknown = error.code == 404 and "not_found" in reason and "API is off" not in reason
+        kind = NotFound if is_unknown else OSError
+        raise kind(f"{api[0]}/{path} returned {error.code}: {reason}") from None
     except OSError as error:
         raise OSError(f"{api[0]} is unreachable: {error}") from None
 
 
-def find_items(data: Json, *, is_recurring: bool) -> Items:
-    """Return the licensed items of a subscription or transaction, by licraft's product."""
-    found: Items = {}
-    end = (data.get("billing_period") or {}).get("ends_at")
-    for item in data["items"]:
-        price, proration = item["price"], item.get("proration")
-        if bool(price.get("billing_cycle")) != is_recurring or item["quantity"] < 1:
-            continue
-        if proration and end and proration["billing_period"]["ends_at"][:10] < end[:10]:
-            continue  # A late charge for the previous period.
-        lines = data.get("details", {}).get("line_items", [])
-        lines = [line for line in lines if line["price_id"] == price["id"]]
-        owners = [price, *(each.get("product") or {} for each in [item, *lines])]
-        names = [(each.get("custom_data") or {}).get("product") for each in owners]
-        names += [PRODUCTS.get(price["id"]), PRODUCTS.get(price["product_id"])]
-        if product := next(filter(None, names), None):
-            found.setdefault(product, []).append(item | {"lines": [each["id"] for each in lines]})
-        else:
-            log(f"{data['id']}: no key for {price['id']}, which has no product in custom_data")
-    return found
+def read_page(path: str) -> tuple[list[Json], str]:
+    """Return a page of one of Paddle's lists, and the path of the next page if there is one."""
+    page = call(PADDLE, path)
+    paging = page["meta"]["pagination"]
+    following = (
+        f"{urlsplit(path).path}?{urlsplit(paging['next']).query}" if paging["has_more"] else ""
+    )
+    return page["data"], following
+
+
+def read_list(path: str) -> Iterator[Json]:
+    """Yield all entities of one of Paddle's lists."""
+    while path:
+        entities, path = read_page(path)
+        yield from entities
+
+
+@cache
+def check_permission() -> None:
+    """If Paddle left out the adjustments that the key may not read, refunds would look paid."""
+    call(PADDLE, "adjustments?per_page=1")
+
+
+def read_paddle(id: str) -> Iterator[tuple[str, Keys, Json]]:
+    """Yield the name, keys and entity of each sale of a subscription or a transaction."""
+    check_permission()
+    subscription, bills = None, []
+    try:
+        if id.startswith("txn_"):
+            bills = [call(PADDLE, f"transactions/{id}?include=adjustments")["data"]]
+            id = bills[0]["subscription_id"] or id
+        if id.startswith("sub_"):
+            subscription = call(PADDLE, f"subscriptions/{id}")["data"]
+    except NotFound:  # Paddle's simulator makes up IDs. The daily run finds a real one.
+        log(f"Paddle does not know {id}")
+        return
+    if subscription:
+        bills = list(read_list(f"transactions?subscription_id={id}&include=adjustments"))
+    entities = {each["id"]: each for each in [*bills, subscription] if each}
+    for name, keys in compute_keys(subscription, bills, PRODUCTS).items():
+        yield name, keys, entities[name.removesuffix("-once")]
 
 
 def read_sales(id: str) -> dict[str, Json]:
-    """Each product has its own key. Their sales are named ID, ID+2, ID+3 and so on."""
+    """Each product has its own key. Their sales are named ID, ID+2, ID+3 and so on.
+
+    Which product has which name depends on the past, so the receiver's database has the last word.
+    A sale that a restore of the service has lost has only its `product`.
+    """
     sales: dict[str, Json] = {}
-    while sale := call(SHOP, "orders/" + (name := f"{id}+{len(sales) + 1}" if sales else id)):
+    while True:
+        name, sale = f"{id}+{len(sales) + 1}" if sales else id, {}
+        with suppress(NotFound):
+            sale = call(SHOP, f"orders/{quote(name)}")
+            sale["product"] = sale["shop_terms"]["product"] or sale["product"]
+        for (product,) in sql("SELECT product FROM products WHERE sale = ?", name):
+            sale["product"] = product
+        if not sale:
+            return sales
         sales[name] = sale
-    return sales
 
 
-def is_from_1_1(id: str, sales: dict[str, Json]) -> bool:
-    """Return whether licraft 1.1's receiver made a sale. Its first order had no machines."""
-    return id in sales and not any(o["machines"] for o in sales[id]["orders"] if o["order"] == id)
+def refresh(id: str) -> None:
+    """State the keys of a subscription or a transaction. One bad product stops no other."""
+    errors = [error for sale in read_paddle(id) for error in state_keys(*sale)]
+    if errors:
+        raise errors[0]
 
 
-def sell(id: str, items: Items, when: str, first_order: Json) -> Items:
-    """State each product's machines, in a new sale if need be. Return the items by sale."""
-    sales = read_sales(id)
-    if not items and is_from_1_1(id, sales):  # That receiver needed no custom_data.
-        send_first_order(id, sales, first_order)
-        return {id: []}
-    sold: Items = {}
-    for product, group in items.items():
-        quantity = sum(item["quantity"] for item in group)
-        if quantity > MAX_MACHINES:
-            log(f"{id}: the key for {product} allows {MAX_MACHINES} machines, not {quantity}")
-        terms = {"product": product, "machines": min(quantity, MAX_MACHINES)}
-        same = [name for name in sales if sales[name]["product"] == product]
-        spare = [name for name in sales if sales[name]["product"] not in items and name not in sold]
-        new = f"{id}+{len(sales) + 1}" if sales else id
-        for name in [*same, *spare, new]:  # A change of plan keeps the key of the same feature.
-            try:
-                send_first_order(name, sales, first_order | terms)
-                sales[name] = call(SHOP, "terms", order=name, time=when, **terms)
-                sold[name] = group
-                break
-            except OSError as error:
-                if "another feature" not in str(error):
-                    raise
-    return sold
-
-
-def send_first_order(name: str, sales: dict[str, Json], fields: Json) -> None:
-    """Begin a sale. One that the service has recovered after a restore also needs this order."""
-    if name not in sales or all(each["order"] != name for each in sales[name]["orders"]):
-        call(SHOP, "orders", order=name, **fields)
-
-
-def follow_subscription(data: Json, when: str) -> list[str]:
-    """State a subscription's terms, or cancel its keys. Return its sales."""
-    id, start, period = data["id"], data["created_at"], data.get("current_billing_period")
-    sold = sell(id, find_items(data, is_recurring=True), when, {"time": start, "expires": start})
-    sales = read_sales(id)
-    for name in sales:
-        is_removed = sold and name not in sold  # With no item at all, custom_data may be missing.
-        if is_removed or data["status"] not in ("active", "trialing", "past_due"):
-            call(SHOP, "cancellations", order=name, time=when)
-        elif sold and period and data["status"] == "past_due":
-            has_no_period = len(sales[name]["orders"]) == 1 and sales[name]["expires"] == start[:10]
-            if has_no_period and not is_from_1_1(id, sales):  # It is older than the receiver.
-                call(SHOP, "terms", order=name, time=start, expires=period["starts_at"])
-            call(SHOP, "terms", order=name, time=when, expires=period["starts_at"], past_due=True)
-        elif sold and period:
-            call(SHOP, "terms", order=name, time=when, expires=period["ends_at"])
-    if len(sales) > 1:  # A refund may have arrived before this event added a product.
-        query = "SELECT id FROM payments WHERE json_extract(json, '$.subscription') = ?"
-        for (payment,) in DB.execute(query, [id]).fetchall():
-            refund_added_products(payment, save_payment(payment, {}, {}))
-    return list(sold)
-
-
-def follow_payment(data: Json, when: str) -> list[str]:
-    """Sell a payment's one-time items, and renew its subscription. Return the orders."""
-    id, start, subscription = data["id"], data["created_at"], data.get("subscription_id")
-    once = find_items(data, is_recurring=False)
-    orders = sell(f"{id}-once" if subscription else id, once, start, {"time": start})
-    items, period = find_items(data, is_recurring=True), data.get("billing_period")
-    fields: Json = {"count": len(data.get("details", {}).get("line_items") or data["items"])}
-    buys_time = data["origin"] not in ("subscription_charge", "subscription_payment_method_change")
-    if subscription and period and buys_time:
-        if items and data["origin"] == "subscription_update":  # Quantities may be differences.
-            sales = read_sales(subscription)
-            sold = {name: items[p] for name in sales if (p := sales[name]["product"]) in items}
-        else:
-            sold = sell(subscription, items, start, {"time": start, "expires": start})
-        for name, group in sold.items():
-            order = id + name.removeprefix(subscription)
-            call(SHOP, "orders", order=order, time=when, renews=name, expires=period["ends_at"])
-            orders[order] = group
-        if sold and data["origin"] != "subscription_update":  # It pays for a whole period.
-            fields |= {"subscription": subscription, "period": period}
-    elif items:
-        log(f"{id}: no key for its recurring items, because it pays for no subscription's period")
-    lines = {name: [line for item in orders[name] for line in item["lines"]] for name in orders}
-    return settle(id, save_payment(id, fields | {"orders": lines}, {}))
-
-
-def follow_adjustment(data: Json, when: str) -> list[str]:
-    """Apply a final refund or chargeback of whole items, or its reversal. Return the orders."""
-    id, kind = data["transaction_id"], data["action"].removesuffix("_reverse")
-    status, is_reversal = data["status"], kind != data["action"]
-    lines = [each.get("item_id", "") for each in data["items"] if each["type"] == "full"]
-    lines = ["all"] if data.get("type") == "full" else lines
-    is_final = status == "approved" or (status == "reversed" and not is_reversal)
-    if kind not in ("refund", "chargeback", "chargeback_warning") or not is_final or not lines:
+def state_keys(id: str, keys: Keys, entity: Json) -> list[OSError]:
+    """Give each product a sale, and end the other sales. Return the failures."""
+    sales, is_once = read_sales(id), id.startswith("txn_")
+    is_old = is_once and (entity["billed_at"] or entity["created_at"]) < SELL_SINCE
+    if is_old and not sales:
         return []
-    change = [when, kind, lines, status == "approved" and not is_reversal]
-    orders = settle(id, save_payment(id, {}, {f"{data['id']} {status}": change}))
-    if not orders:
-        log(f"{id}: its adjustment is saved, but this payment has no key so far")
-    return orders
+    if (unlicensed := keys.pop(UNLICENSED, None)) and not keys:
+        orders = sales.get(id, {}).get("orders", [])
+        if any(each["order"] == id and not each["machines"] for each in orders):
+            # The receiver of release 1.1 has sold this key, and it needed no custom_data.
+            machines = sales[id]["shop_terms"]["machines"]
+            keys[sales[id]["product"]] = unlicensed._replace(machines=machines)
+        else:
+            log(f"{id}: no item has a product in custom_data or PADDLE_PRODUCTS")
+    errors, delivered = [], set(sales) if is_old else set()
+    for product, terms in keys.items():
+        try:
+            sale = place_key(id, sales, keys, product, terms, entity) if terms else {}
+            if sale and sale["order"] not in delivered:
+                queue_mail(sale, entity["customer_id"])
+        except OSError as error:
+            errors.append(error)
+    is_unsure = errors or (unlicensed and (is_once or not keys))  # A setting may be wrong.
+    for name, sale in sales.items():
+        is_over = not keys[sale["product"]] if sale["product"] in keys else not is_unsure
+        if is_over and "orders" in sale:
+            end_key(name, sale)
+    return errors
 
 
-def save_payment(id: str, fields: Json, adjustments: Json) -> Json:
-    """Add to a payment's record, and return it. An adjustment may arrive before its payment."""
-    row = DB.execute("SELECT json FROM payments WHERE id = ?", [id]).fetchone()
-    payment: Json = (json.loads(row[0]) if row else {"adjustments": {}}) | fields
-    payment["adjustments"] |= adjustments
-    DB.execute("REPLACE INTO payments VALUES (?, ?)", [id, json.dumps(payment)])
-    return payment
+def place_key(
+    id: str, sales: dict[str, Json], keys: Keys, product: str, terms: Terms, entity: Json
+) -> Json:
+    """Use the product's sale, or after a change of plan one of the same feature, or a new one."""
+    same = [name for name, sale in sales.items() if sale["product"] == product]
+    spare = [
+        name for name, sale in sales.items() if sale["product"] not in keys and "orders" in sale
+    ]
+    for name in [*same, *spare, f"{id}+{len(sales) + 1}" if sales else id]:
+        try:
+            sale = state_key(name, sales.get(name, {}), product, terms, entity["created_at"])
+            break
+        except OSError as error:
+            if "another feature" not in str(error) or name not in sales:
+                raise
+    sql("REPLACE INTO products VALUES (?, ?)", name, product)
+    sales[name] = sale | {"product": product}
+    return sale
 
 
-def settle(id: str, payment: Json) -> list[str]:
-    """Refund or restore each of a payment's orders, and return them."""
-    orders = payment.get("orders") or ({id: []} if call(SHOP, f"orders/{id}") else {})
-    if payment["adjustments"]:
-        for order, lines in orders.items():
-            call(SHOP, choose_route(id, payment, lines), order=order, time=time.time())
-        refund_added_products(id, payment)
-    return list(orders)
+def state_key(name: str, sale: Json, product: str, terms: Terms, created_at: str) -> Json:
+    """Send what the service does not know yet. `shop_terms` ignores the vendor's own changes."""
+    fact: Json = {"product": product, "machines": min(terms.machines, MAX_MACHINES)}
+    expires = None if terms.last_day == NEVER else terms.last_day
+    wanted = fact | {"expires": expires, "canceled": False}
+    if is_changed := sale.get("shop_terms") != wanted:
+        verb = "change" if "orders" in sale else "sell"
+        log(f"{name}: {verb} {product}, machines {fact['machines']}, expires {terms.last_day}")
+    if is_dry_run:
+        return {"order": name, "key": name} | sale | (wanted if is_changed else {})
+    if is_changed:
+        sale = call(SHOP, "terms", order=name, time=time.time(), expires=terms.last_day, **fact)
+    if all(each["order"] != name for each in sale["orders"]):
+        # This order lets the vendor `refund` the sale. It is older than the facts, which win.
+        first: Json = fact | {"time": created_at, "expires": expires and created_at}
+        sale = call(SHOP, "orders", order=name, **first)
+    # A refund that an earlier receiver has sent blocks facts. The service ignores this reversal
+    # if the refund is newer than the payment, so a refund by hand stays.
+    for each in reversed(sale["orders"]):
+        is_blocked = sale["canceled"] or (sale["expires"] or NEVER) < terms.last_day
+        if is_blocked and each["refunded"] and each["order"].startswith("txn_") and terms.paid_at:
+            sale = call(SHOP, "refund-reversals", order=each["order"], time=terms.paid_at)
+    return sale
 
 
-def choose_route(id: str, payment: Json, own_lines: list[str]) -> str:
-    """An order is refunded if its own lines are, or the whole payment is."""
-    latest: dict[tuple[str, str], bool] = {}  # By kind: a won chargeback does not undo a refund.
-    for _, kind, lines, is_taken in sorted(payment["adjustments"].values()):
-        latest |= {(kind, line): is_taken for line in lines}
-    taken = {line for (_, line), is_taken in latest.items() if is_taken}
-    if taken and "all" not in taken and "count" not in payment:  # An earlier sale.
-        payment["count"] = len(call(PADDLE, f"transactions/{id}")["data"]["details"]["line_items"])
-    is_full = "all" in taken or len(taken) >= payment.get("count", 1)
-    return "refunds" if is_full or (own_lines and taken >= set(own_lines)) else "refund-reversals"
+def end_key(name: str, sale: Json) -> None:
+    """Cancel a key once, so that it stays valid if the vendor revives it by hand."""
+    own = [each for each in sale["orders"] if each["order"].startswith(("txn_", "sub_"))]
+    is_refunded = any(each["refunded"] for each in own)  # Release 1.2 ended keys in this way.
+    is_settled = is_refunded and (sale["canceled"] or sale["orders"][-1] not in own)
+    stated = sale["shop_terms"]  # It has no product if the vendor has made the sale by hand.
+    if not is_settled and not (stated["canceled"] and (stated["product"] or sale["canceled"])):
+        log(f"{name}: cancel")
+        if not is_dry_run:
+            call(SHOP, "cancellations", order=name, time=time.time())
 
 
-def refund_added_products(id: str, payment: Json) -> None:
-    """A product that was added during a period has no order of that payment. Give it one."""
-    if not payment["adjustments"] or "period" not in payment:
-        return
-    start, end = payment["period"]["starts_at"], payment["period"]["ends_at"]
-    for name, sale in read_sales(payment["subscription"]).items():
-        order = id + name.removeprefix(payment["subscription"])
-        was_in_use = any(start[:19] <= fact["time"][:19] < end[:19] for fact in sale["facts"])
-        if was_in_use and order not in payment["orders"]:
-            call(SHOP, "orders", order=order, time=start, renews=name, expires=end)
-            call(SHOP, choose_route(id, payment, []), order=order, time=time.time())
+def check_api_key() -> None:
+    """Raise OSError if the API key expires soon. A key from before May 2025 has no ID."""
+    for id in re.findall("apikey_[a-z0-9]{26}", PADDLE[1]):
+        end = call(PADDLE, f"api-keys/{id}")["data"]["expires_at"]
+        if end and datetime.fromisoformat(end).timestamp() < time.time() + API_KEY_WARNING_S:
+            raise OSError(f"it expires on {end[:10]}: set a new PADDLE_API_KEY, and restart")
 
 
-def apply(event: Json) -> None:
-    """Pass an event to its handler, and queue a mail for each key that it concerns."""
-    kind, data = event["event_type"], event["data"]
-    follow = {"subscription": follow_subscription, "adjustment": follow_adjustment}
-    handler = follow_payment if kind == "transaction.completed" else follow.get(kind.split(".")[0])
-    for order in handler(data, event["occurred_at"]) if handler else ():
-        sale = call(SHOP, f"orders/{order}")
-        if not sale["canceled"]:
-            queue_mail(sale, data["customer_id"], event["event_id"])
+def queue(id: str, delay_s: float = 0) -> None:
+    """Add a task, unless it is queued already."""
+    sql("INSERT OR IGNORE INTO tasks VALUES (?, ?)", id, time.time() + delay_s)
+
+
+def run_task(id: str) -> None:
+    """A task is the daily run, the API key, a page of a list, a subscription or a transaction."""
+    if id == DAILY_RUN:
+        check_permission.cache_clear()
+        for each in (API_KEY, *LISTS):
+            queue(each)
+        sql("REPLACE INTO tasks VALUES (?, ?)", DAILY_RUN, time.time() + DAY_S)
+    elif id == API_KEY:
+        check_api_key()
+    elif "?" in id:  # One ID a second from each list stays below Paddle's 240 requests a minute.
+        entities, following = read_page(id)
+        for delay_s, each in enumerate(filter(None, [*(e["id"] for e in entities), following])):
+            queue(each, delay_s)
+    else:
+        refresh(id)
+
+
+def attempt(subject: str, action: Callable[..., None], *arguments: str) -> bool:
+    """Return whether an action has succeeded. A failure is a problem until it does."""
+    try:
+        action(*arguments)
+    except Exception as error:  # noqa: BLE001 - one failure must not stop the other sales
+        log(f"{subject} failed: {error!r}")
+        row = subject, repr(error), time.time() + ALERT_AFTER_S
+        sql("INSERT OR IGNORE INTO problems VALUES (?, ?, ?)", *row)
+        sql("UPDATE problems SET error = ? WHERE subject = ?", repr(error), subject)
+        return False
+    sql("DELETE FROM problems WHERE subject = ?", subject)
+    return True
+
+
+def run_due_tasks() -> None:
+    """A hint is read again later, in case Paddle's API lags behind its webhooks."""
+    while due := sql("SELECT * FROM tasks WHERE due_s <= ? ORDER BY due_s LIMIT 1", time.time()):
+        id, due_s = due[0]
+        retry_s = time.time() + RETRY_S
+        sql("UPDATE tasks SET due_s = ? WHERE id = ? AND due_s = ?", retry_s, id, due_s)
+        if attempt(id, run_task, id) and due_s != HINT:  # A newer hint keeps its row.
+            sql("DELETE FROM tasks WHERE id = ? AND due_s = ?", id, retry_s)
+
+
+def is_valid(sale: Json) -> bool:
+    """Return whether a key is neither canceled nor past its last day."""
+    today = str(datetime.fromtimestamp(time.time(), UTC).date())
+    return not sale["canceled"] and (sale["expires"] or NEVER) >= today
 
 
 def hash_key(sale: Json) -> str:
@@ -251,51 +332,73 @@ def hash_key(sale: Json) -> str:
     return hashlib.sha256(sale["key"].encode()).hexdigest()
 
 
-def queue_mail(sale: Json, customer: str, event: str) -> None:
-    """Have a sale's key mailed at once, unless it was sent, in which case `due_s` is NULL."""
-    DB.execute(
-        "INSERT INTO mail VALUES (?, ?, ?, ?, 0) "
-        "ON CONFLICT (key_hash) DO UPDATE SET due_s = 0 WHERE due_s IS NOT NULL",
-        [hash_key(sale), sale["order"], customer, event],
-    )
+def queue_mail(sale: Json, customer: str) -> None:
+    """Have a valid key mailed, unless it was sent."""
+    if is_valid(sale):
+        row = hash_key(sale), sale["order"], customer
+        sql("INSERT OR IGNORE INTO mail VALUES (?, ?, ?, '', 0)", *row)
+
+
+def send_mail(to: str | Address, subject: str, text: str) -> None:
+    """Send one message. It is encrypted, unless it goes to this machine without a login."""
+    message = EmailMessage()
+    message["To"], message["From"], message["Subject"] = to, SENDER, subject
+    message["Date"], message["Message-ID"] = formatdate(), make_msgid(domain=SMTP_HOST)
+    message.set_content(text)
+    user, is_tls = environ.get("SMTP_USER"), SMTP_PORT in IMPLICIT_TLS_PORTS
+    options = {"context": ssl.create_default_context()} if is_tls else {}
+    connect: Any = smtplib.SMTP_SSL if is_tls else smtplib.SMTP
+    with closing(connect(SMTP_HOST, SMTP_PORT, timeout=30, **options)) as smtp:
+        try:
+            if not is_tls and (user or SMTP_HOST not in ("localhost", "127.0.0.1")):
+                smtp.starttls(context=ssl.create_default_context())
+            if user:
+                smtp.login(user, environ.get("SMTP_PASSWORD", ""))
+            smtp.send_message(message)
+        finally:
+            with suppress(OSError):  # A failed QUIT must not send a delivered key again.
+                smtp.quit()
 
 
 def send_key(sale: Json, customer: str) -> None:
     """Mail a sale's key to the address that Paddle has for the customer."""
-    message = EmailMessage()
-    message["To"] = Address(addr_spec=call(PADDLE, f"customers/{customer}")["data"]["email"])
-    message["From"], message["Subject"] = SENDER, f"Your activation key for {sale['product']}"
-    message["Date"], message["Message-ID"] = formatdate(), make_msgid(domain=SMTP_HOST)
-    message.set_content(f"Thank you for your order. Your activation key is:\n\n{sale['key']}\n")
-    smtp = smtplib.SMTP(SMTP_HOST, int(environ.get("SMTP_PORT", "587")), timeout=30)
-    with closing(smtp):  # No QUIT: if it failed, a delivered key would be sent again.
-        if (user := environ.get("SMTP_USER")) or SMTP_HOST not in ("localhost", "127.0.0.1"):
-            smtp.starttls(context=ssl.create_default_context())
-        if user:
-            smtp.login(user, environ.get("SMTP_PASSWORD", ""))
-        smtp.send_message(message)
+    user, _, domain = call(PADDLE, f"customers/{customer}")["data"]["email"].rpartition("@")
+    if domain.encode("idna").decode("idna") == domain.lower():  # The codec turns ß into ss.
+        domain = domain.encode("idna").decode()
+    text = f"Thank you for your order. Your activation key is:\n\n{sale['key']}\n"
+    send_mail(Address("", user, domain), f"Your activation key for {sale['product']}", text)
+    log(f"the key of {sale['order']} was mailed")
 
 
-def send_keys() -> None:
-    """Mail has its own thread, so that a slow mail server does not delay the response to Paddle."""
-    while True:
-        with LOCK:
-            due = DB.execute("SELECT * FROM mail WHERE due_s < ?", [time.time()]).fetchall()
-        for key_hash, order, customer, event, _ in due:
-            try:
-                if hash_key(sale := call(SHOP, f"orders/{order}")) == key_hash:
-                    send_key(sale, customer)
-                    due_s, outcome = None, "was mailed"
-                else:
-                    with LOCK:
-                        queue_mail(sale, customer, event)
-                    due_s, outcome = None, "was replaced, so only the new key is sent"
-            except Exception as error:  # noqa: BLE001 - one bad address must not stop other mail
-                due_s, outcome = time.time() + MAIL_RETRY_S, f"is not mailed yet: {error!r}"
-            with LOCK:
-                DB.execute("UPDATE mail SET due_s = ? WHERE key_hash = ?", [due_s, key_hash])
-            log(f"{event}: the key of {order} {outcome}")
-        time.sleep(0.5)  # Polling also finds the retries that have become due.
+def send_queued_key(key_hash: str, order: str, customer: str) -> None:
+    """Mail a key, unless it has ended or was replaced since it was queued."""
+    if hash_key(sale := call(SHOP, f"orders/{quote(order)}")) == key_hash and is_valid(sale):
+        send_key(sale, customer)
+        sql("UPDATE mail SET due_s = NULL WHERE key_hash = ?", key_hash)
+    else:
+        sql("DELETE FROM mail WHERE key_hash = ?", key_hash)
+        queue_mail(sale, customer)
+
+
+def send_due_mail() -> None:
+    """Mail the queued keys, and the problems that have lasted an hour, again each day."""
+    for key_hash, order, customer, *_ in sql("SELECT * FROM mail WHERE due_s <= ?", time.time()):
+        if not attempt(f"the mail of {order}", send_queued_key, key_hash, order, customer):
+            sql("UPDATE mail SET due_s = ? WHERE key_hash = ?", time.time() + RETRY_S, key_hash)
+    if sql("SELECT 1 FROM problems WHERE alert_s <= ? LIMIT 1", time.time()):
+        delay_s = DAY_S
+        try:
+            send_mail(ALERT_TO, "licraft's Paddle receiver needs attention", describe_problems())
+        except (OSError, ValueError) as error:
+            log(f"the alert to {ALERT_TO} failed: {error!r}")
+            delay_s = RETRY_S
+        sql("UPDATE problems SET alert_s = ?", time.time() + delay_s)
+
+
+def describe_problems() -> str:
+    """Return a line for each of the oldest problems, or "" if there are none."""
+    lines = [f"{subject}: {error}\n" for subject, error, _ in sql("SELECT * FROM problems")]
+    return "".join(lines[:20]) + (f"and {len(lines) - 20} more\n" if lines[20:] else "")
 
 
 def check_signature(header: str, body: bytes) -> None:
@@ -308,35 +411,114 @@ def check_signature(header: str, body: bytes) -> None:
         raise PermissionError(f"the signature is {age_s:.0f} s old: check this machine's clock")
 
 
-class Receiver(BaseHTTPRequestHandler):
-    """Paddle retries an event until it gets the status 200."""
+def queue_hint(event: Json) -> None:
+    """Note which subscription, transaction or API key an event concerns."""
+    data = event["data"]
+    id = data.get("subscription_id") or data.get("transaction_id") or data["id"]
+    if re.fullmatch("(sub|txn|apikey)_[a-z0-9]+", id):
+        sql("REPLACE INTO tasks VALUES (?, ?)", API_KEY if id.startswith("apikey") else id, HINT)
 
-    timeout = TIMEOUT_S
+
+class Handler(BaseHTTPRequestHandler):
+    """The webhook, and the health check."""
+
+    timeout = 4  # Paddle waits for 5 s, and retries an event until it gets the status 200.
 
     def do_POST(self) -> None:
-        """Check and apply one event, and log why if that fails."""
-        status, body = 413, b""  # The status is that of the step that fails.
+        """Check and queue one event, and log why if that fails."""
+        status = 413  # The status is that of the step that fails.
         try:
             if not 0 <= (size := int(self.headers.get("Content-Length", 0))) <= 2**20:
                 raise ValueError("the body is larger than 1 MiB")
             status = 401
             check_signature(self.headers.get("Paddle-Signature", ""), body := self.rfile.read(size))
             status = 503
-            if not LOCK.acquire(timeout=TIMEOUT_S):
-                raise TimeoutError("earlier events are still in progress")
-            try:
-                apply(json.loads(body))
-            finally:
-                LOCK.release()
+            queue_hint(json.loads(body))
             status = 200
         except Exception as error:  # noqa: BLE001 - every failure is logged, and Paddle retries
-            event = b" ".join(re.findall(rb'"event_(?:id|type)": *"([\w.]{1,60})"', body)[:2])
-            log(f"{event.decode() or 'a request'} failed: {type(error).__name__}: {error}")
+            log(f"a webhook failed: {type(error).__name__}: {error}")
         self.send_response_only(status)
         self.end_headers()
 
+    def do_GET(self) -> None:
+        """Report the problems. Only `/webhook` is public, so no other path may show them."""
+        problems = describe_problems() if (is_known := self.path == "/healthz") else ""
+        self.send_response_only(503 if problems else 200 if is_known else 404)
+        self.send_header("Content-Type", "text/plain; charset=utf-8")
+        self.end_headers()
+        self.wfile.write(problems.encode())
+
+
+def repeat(action: Callable[[], None], has_failed: threading.Event) -> None:
+    """Polling also finds the retries that have become due."""
+    try:
+        while True:
+            action()
+            time.sleep(0.25)
+    finally:
+        has_failed.set()
+
+
+def serve() -> None:
+    """Mail has its own thread, so that a slow mail server delays no key."""
+    open_database()
+    server = ThreadingHTTPServer(("127.0.0.1", int(environ.get("PORT", "7791"))), Handler)
+    # A setting may have been corrected, so nothing waits for its retry.
+    sql("UPDATE tasks SET due_s = 1 WHERE id IN (SELECT subject FROM problems)")
+    sql("UPDATE mail SET due_s = 0 WHERE due_s > 0")
+    sql("REPLACE INTO tasks VALUES (?, ?)", DAILY_RUN, time.time())
+    has_failed = threading.Event()
+    for action in (server.serve_forever, run_due_tasks, send_due_mail):
+        threading.Thread(target=repeat, args=[action, has_failed], daemon=True).start()
+    has_failed.wait()
+    time.sleep(1)  # The thread prints its traceback, and then systemd restarts the process.
+    sys.exit(1)
+
+
+def list_purchases(query: str) -> Iterator[tuple[Json, Json]]:
+    """Yield each customer that matches a query with each of their sales."""
+    for customer in read_list(f"customers?status=active,archived&{query}"):
+        for path in LISTS:
+            for entity in read_list(f"{path}&customer_id={customer['id']}"):
+                for name, _, _ in read_paddle(entity["id"]):
+                    sales = read_sales(name).values()
+                    yield from ((customer, sale) for sale in sales if "orders" in sale)
+
+
+def main(arguments: list[str]) -> None:
+    """Run the receiver, or one of the vendor's commands."""
+    global is_dry_run
+    parser = argparse.ArgumentParser(description="Without an option, run the receiver.")
+    group = parser.add_mutually_exclusive_group()
+    group.add_argument("--dry-run", action="store_true", help="show what a daily run would do")
+    group.add_argument("--find", metavar="TEXT", help="list the sales of a buyer's address or name")
+    group.add_argument("--resend", metavar="ADDRESS", help="mail a buyer's valid keys again")
+    options = parser.parse_args(arguments)
+    if not arguments:
+        serve()
+    open_database(is_copy=True)
+    if is_dry_run := options.dry_run:
+        ids = [each["id"] for path in LISTS for each in read_list(path)]
+        results = [attempt(API_KEY, check_api_key), *(attempt(id, refresh, id) for id in ids)]
+        for (order,) in sql("SELECT sale FROM mail WHERE due_s IS NOT NULL"):
+            log(f"{order}: mail its key")
+        log(f"read {len(ids)} subscriptions and purchases, and changed nothing")
+        sys.exit(0 if all(results) else 1)
+    text = (options.find or options.resend or "").strip()
+    if not text or (options.resend and "," in text):
+        parser.error("give one buyer's address")
+    found = list(list_purchases(f"{'search' if options.find else 'email'}={quote(text)}"))
+    if not (found := [each for each in found if options.find or is_valid(each[1])]):
+        sys.exit(f"{text} has no {'sale' if options.find else 'valid key'}")
+    for customer, sale in found:
+        end = "canceled" if sale["canceled"] else sale["expires"] or NEVER
+        print(sale["order"], sale["product"], sale["machines"], end, repr(customer["email"]))
+        if options.resend:
+            send_key(sale, customer["id"])
+
 
 if __name__ == "__main__":
-    server = ThreadingHTTPServer(("127.0.0.1", int(environ.get("PORT", "7791"))), Receiver)
-    threading.Thread(target=server.serve_forever, daemon=True).start()
-    send_keys()  # If this fails, the process exits, and systemd restarts it.
+    try:
+        main(sys.argv[1:])
+    except (OSError, ValueError) as error:
+        sys.exit(str(error))

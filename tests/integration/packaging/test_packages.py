@@ -272,11 +272,11 @@ licraft exec cad -- echo it works
 """
 START_RECEIVER = """
 cd /usr/share/doc/licraft/examples/paddle
-install -D -m 644 receiver.py /opt/licraft-paddle/receiver.py
+install -D -m 644 -t /opt/licraft-paddle *.py
 cp licraft-paddle.service /etc/systemd/system/
 printf '%s=unused\\n' SHOP_TOKEN PADDLE_SECRET PADDLE_API_KEY > /etc/licraft-paddle.env
 printf '%s\\n' PADDLE_API_URL=http://localhost MAIL_FROM=shop@example.com SMTP_HOST=localhost \\
-    >> /etc/licraft-paddle.env
+    ALERT_TO=shop@example.com SELL_SINCE=2027-01-01 >> /etc/licraft-paddle.env
 systemctl enable --now licraft-paddle
 timeout 60 bash -c 'until : <> /dev/tcp/127.0.0.1/7791; do sleep 0.2; done'
 """

@@ -1,127 +1,200 @@
-"""Made-up events with Paddle Billing's fields, and the shipped receiver as a process."""
+"""A stateful mock of Paddle Billing's API, and the building blocks of made-up histories.
 
-import hmac
-import json
-import os
-import socket
-import subprocess
-import sys
-import time
-from contextlib import closing, contextmanager
-from datetime import timedelta
-from http.client import HTTPConnection
-from pathlib import Path
+Fields, filters and page sizes follow Paddle's OpenAPI description. Which entities Paddle makes at
+which moment is a reading of its documentation: see tests/assumptions.rst.
+"""
 
-from support.network.loopback import free_ports
-from support.polling import wait_for
-from support.runner.dates import today
+from copy import deepcopy
+from datetime import UTC, datetime
+from hashlib import sha256
+from urllib.parse import parse_qsl, urlencode, urlsplit
 
-RECEIVER = Path(__file__).parents[3] / "config/paddle/receiver.py"
-SECRET = "the destination's secret"
-
-
-def format_day(days):
-    return str(today() + timedelta(days))
+DAY_S = 86_400
+START_S = datetime(2026, 6, 15, 6, tzinfo=UTC).timestamp()
+"""Day 0, on which every history is judged."""
+API_KEY_ID = "apikey_" + "0" * 26
+API_KEY = f"pdl_sdbx_{API_KEY_ID}_secret"
+LISTS = {  # The prefix of IDs, the default and largest page, and the filters.
+    "subscriptions": ("sub_", 50, 200, {"customer_id"}),
+    "transactions": ("txn_", 30, 30, {"customer_id", "subscription_id", "status"}),
+    "adjustments": ("adj_", 10, 50, set()),
+    "customers": ("ctm_", 50, 200, {"email", "status"}),
+}
 
 
-def format_time(days, second=0):
-    return f"{format_day(days)}T00:00:{second:02}.123456Z"
+def at(day):
+    return datetime.fromtimestamp(START_S + day * DAY_S, UTC).strftime("%Y-%m-%dT%H:%M:%S.%fZ")
 
 
 def build_period(days):
-    return days and {"starts_at": format_time(days[0]), "ends_at": format_time(days[1])}
+    return days and {"starts_at": at(days[0]), "ends_at": at(days[1])}
 
 
-def build_item(product="cad", quantity=1, *, is_recurring=True, owner="price"):
-    """`owner` has the custom data: the price, the product, or neither."""
-    data = {"price": None, "product": {"other": 1}, owner: {"product": product}}
-    price = {"id": f"pri_{product}", "product_id": f"pro_{product}", "custom_data": data["price"]}
-    price["billing_cycle"] = {"interval": "month", "frequency": 1} if is_recurring else None
-    return {"price": price, "product": {"custom_data": data["product"]}, "quantity": quantity}
+def build_id(prefix, *parts):
+    return f"{prefix}_{sha256(repr(parts).encode()).hexdigest()[:26]}"
 
 
-def build_event(kind, day, second, **data):
-    event = {"event_id": f"evt_{os.urandom(8).hex()}", "event_type": kind}
-    return event | {
-        "occurred_at": format_time(day, second),
-        "data": {"customer_id": "ctm_1"} | data,
+def build_totals(cents):
+    return {"subtotal": str(cents), "tax": "0", "total": str(cents)}
+
+
+def item(product="cad", quantity=1, cycle=None, prorated=None, data=True, owner="price"):
+    """A seat costs 10,000 cents. `data` is the owner's custom_data, or True for the product."""
+    custom = {"price": None, "product": None, owner: {"product": product} if data is True else data}
+    price = {
+        "id": build_id("pri", product, cycle),
+        "product_id": build_id("pro", product),
+        "billing_cycle": cycle and {"interval": cycle, "frequency": 1},
+        "custom_data": custom["price"],
+    }
+    return {
+        "price": price,
+        "product": {"id": price["product_id"], "custom_data": custom["product"]},
+        "quantity": quantity,
+        "proration": prorated and {"rate": "0.5", "billing_period": build_period(prorated)},
     }
 
 
-def build_subscription(change, day, days=None, status="active", items=None):
-    data = {"id": "sub_1", "status": status, "created_at": format_time(-40)}
-    data |= {"current_billing_period": build_period(days), "items": items or [build_item()]}
-    return build_event(f"subscription.{change}", day, 1, **data)
+class History:
+    """One customer's events. An event's entity is Paddle's state from then on."""
+
+    def __init__(self, name):
+        self.name, self.events, self.entities = name, [], {}
+        self.id, self.customer = build_id("sub", name), build_id("ctm", name)
+        self.address = f"{self.customer}@example.com"
+        self.unseen = 0
+        """So many events are older than the receiver."""
+
+    def bill_id(self, number):
+        return build_id("txn", self.name, number)
+
+    def emit(self, kind, day, id, **fields):
+        now = at(day + len(self.events) / DAY_S)
+        first = {"id": id, "customer_id": self.customer, "created_at": now}
+        self.entities[id] = self.entities.get(id, first) | fields
+        event = {"event_id": build_id("evt", self.name, len(self.events)), "event_type": kind}
+        self.events.append(event | {"occurred_at": now, "data": deepcopy(self.entities[id])})
+        return self
+
+    def subscribe(self, day, days=None, items=None, status="active"):
+        old = self.entities.get(self.id, {})
+        has_period = status not in ("paused", "canceled")
+        period = (build_period(days) or old["current_billing_period"]) if has_period else None
+        fields = {"status": status, "current_billing_period": period}
+        if items:
+            fields["items"] = [
+                {k: each[k] for k in ("price", "product", "quantity")} for each in items
+            ]
+        return self.emit(f"subscription.{'updated' if old else 'created'}", day, self.id, **fields)
+
+    def bill(self, number, day, items, days=None, origin="web", status="completed", cents=10_000):
+        """A bill with a period or a recurring item belongs to the subscription."""
+        id, period = self.bill_id(number), build_period(days)
+        is_own = days or origin == "subscription_charge" or items[0]["price"]["billing_cycle"]
+        if origin == "subscription_recurring":  # Paddle's examples prorate renewals at the rate 1.
+            whole = {"rate": "1", "billing_period": period}
+            items = [each | {"proration": each["proration"] or whole} for each in items]
+        lines = [
+            {"id": build_id("txnitm", id, n), "price_id": each["price"]["id"]}
+            | {k: each[k] for k in ("product", "quantity", "proration")}
+            | {"totals": build_totals(cents * each["quantity"])}
+            for n, each in enumerate(items)
+        ]
+        fields = {
+            "status": status,
+            "origin": origin,
+            "billed_at": at(day),
+            "subscription_id": self.id if is_own else None,
+            "billing_period": period,
+            "items": [{k: each[k] for k in ("price", "quantity", "proration")} for each in items],
+            "details": {"line_items": lines},
+        }
+        return self.emit(f"transaction.{status}", day, id, **fields)
+
+    def mark(self, number, day, status):
+        return self.emit(f"transaction.{status}", day, self.bill_id(number), status=status)
+
+    def adjust(self, number, day, action="refund", status="approved", lines=None, cents=None):
+        """Without `lines`, it is for the whole bill. With `cents`, for a part of each line."""
+        bill = self.entities[self.bill_id(number)]
+        id = build_id("adj", bill["id"], action, lines, cents)
+        items = [
+            {"item_id": line["id"], "type": "partial" if cents else "full"}
+            | {"totals": build_totals(cents or line["totals"]["total"])}
+            for n, line in enumerate(bill["details"]["line_items"])
+            if line["quantity"] > 0 and (lines is None or n in lines)
+        ]
+        fields = {"action": action, "status": status, "type": "partial" if lines else "full"}
+        fields |= {"transaction_id": bill["id"], "subscription_id": bill["subscription_id"]}
+        kind = "updated" if id in self.entities else "created"
+        return self.emit(f"adjustment.{kind}", day, id, items=items, **fields)
 
 
-def build_payment(id, day, days=None, items=None, origin="web"):
-    """Without `days`, it is a one-time purchase. Only its line items have their products."""
-    items = [dict(each) for each in items or [build_item(is_recurring=bool(days))]]
-    lines = [
-        {"id": f"line_{n}", "price_id": each["price"]["id"], "product": each.pop("product")}
-        for n, each in enumerate(items)
-    ]
-    data = {"id": id, "origin": origin, "created_at": format_time(day), "items": items}
-    data |= {"subscription_id": days and "sub_1", "billing_period": build_period(days)}
-    return build_event("transaction.completed", day, 2, **data, details={"line_items": lines})
+class Paddle:
+    """The API. Its lists are newest first, and `after` names the last ID of the previous page."""
 
+    def __init__(self, clock):
+        self.clock, self.entities, self.request_times = clock, {}, []
+        self.key_expires_at = None
+        self.forbidden = set()
+        self.page_limit = 200
+        self.limit_every = 0
+        """Every so many requests, the API responds with 429 for a minute."""
+        self.blocked_until_s = self.early_requests = 0
 
-def build_adjustment(payment, day, action="refund", status="approved", lines=None, part="full"):
-    """Without `lines`, it is for the whole payment."""
-    items = [{"item_id": f"line_{n}", "type": part} for n in lines or [0]]
-    data = {"id": f"adj_{action}_{lines}", "action": action, "status": status, "items": items}
-    data |= {"type": "partial" if lines else "full", "transaction_id": payment}
-    return build_event("adjustment.updated", day, 3, **data)
+    def apply(self, *events):
+        for entity in (event["data"] for event in events):
+            id = entity["customer_id"]
+            self.entities[entity["id"]] = entity
+            self.entities.setdefault(
+                id, {"id": id, "email": f"{id}@example.com", "status": "active"}
+            )
 
+    def respond(self, url, authorization):
+        """Return a GET request's status, body and headers."""
+        path, query = urlsplit(url).path, dict(parse_qsl(urlsplit(url).query))
+        kind, _, id = path.strip("/").partition("/")
+        now_s = self.clock()
+        self.request_times.append(now_s)
+        if now_s < self.blocked_until_s:
+            self.early_requests += 1
+        elif self.limit_every and len(self.request_times) % self.limit_every == 0:
+            self.blocked_until_s = now_s + 60
+        if now_s < self.blocked_until_s:
+            return 429, {"error": {"code": "too_many_requests"}}, {"Retry-After": "60"}
+        is_expired = (self.key_expires_at or "9") < at((now_s - START_S) / DAY_S)
+        if is_expired or authorization != f"Bearer {API_KEY}" or kind in self.forbidden:
+            return 403, {"error": {"code": "forbidden"}}, {}
+        if (kind, id) == ("api-keys", API_KEY_ID):
+            return 200, {"data": {"id": id, "expires_at": self.key_expires_at}}, {}
+        if not id:
+            return 200, self._list(kind, query), {}
+        if id not in self.entities:
+            return 404, {"error": {"code": "not_found"}}, {}
+        return 200, {"data": self._include(self.entities[id], query)}, {}
 
-def sign(body, secret=SECRET, age_s=0):
-    now = int(time.time()) - age_s
-    return f"ts={now};h1={hmac.digest(secret.encode(), b'%d:%b' % (now, body), 'sha256').hex()}"
+    def _include(self, entity, query):
+        """The worst case: what the key may not read is left out without an error."""
+        if query.get("include") != "adjustments" or "adjustments" in self.forbidden:
+            return entity
+        own = [e for e in list(self.entities.values()) if e.get("transaction_id") == entity["id"]]
+        return entity | ({"adjustments": own} if own else {})
 
-
-class Receiver:
-    def __init__(self, directory, settings):
-        (self.port,) = free_ports(1)
-        self.directory = directory
-        self.settings = settings | {"PADDLE_SECRET": SECRET, "PORT": str(self.port)}
-
-    @contextmanager
-    def run(self, text=None, **settings):
-        """Run the shipped file, or this text."""
-        program = self.directory / "receiver.py"
-        program.write_text(text or RECEIVER.read_text())
-        command = [sys.executable, "-I", "-S", program]  # It needs only the standard library.
-        environment = self.settings | settings | {"STATE_DIRECTORY": str(self.directory)}
-
-        def is_listening():
-            assert process.poll() is None, self.read_log()
-            with socket.socket() as probe:
-                return probe.connect_ex(("127.0.0.1", self.port)) == 0
-
-        with (
-            (self.directory / "receiver.log").open("a") as log,
-            subprocess.Popen(command, stdout=log, stderr=log, env=environment) as process,
-        ):
-            try:
-                wait_for(is_listening, what="the receiver listens")
-                yield self
-            finally:
-                process.kill()
-
-    def post(self, event, make_signature=sign, headers=None):
-        body = json.dumps(event).encode()
-        headers = {"Paddle-Signature": make_signature(body)} | (headers or {})
-        with closing(HTTPConnection("127.0.0.1", self.port, timeout=30)) as connection:
-            connection.request("POST", "/webhook", body, headers)
-            return connection.getresponse().status
-
-    def send(self, *events):
-        """No event may wait for a later one. The retries are for timeouts on a busy machine."""
-        for event in events:
-            assert any(self.post(event) == 200 for _ in range(3)), self.read_log()
-
-    def read_log(self):
-        return (self.directory / "receiver.log").read_text()
-
-    def wait_for_log(self, text, count=1):
-        wait_for(lambda: self.read_log().count(text) >= count, what=f"the log has {text!r}")
+    def _list(self, kind, query):
+        prefix, usual, largest, filters = LISTS[kind]
+        assert set(query) <= filters | {"per_page", "after", "include", "search"}, query
+        wanted = ({"status": "active"} if kind == "customers" else {}) | query
+        found = [
+            entity
+            for id, entity in sorted(self.entities.items(), reverse=True)
+            if id.startswith(prefix) and id < query.get("after", "~")
+            if all((entity[f] or "null") in wanted[f].split(",") for f in filters & set(wanted))
+            if query.get("search", "") in entity.get("email", "")
+        ]
+        page = found[: min(int(query.get("per_page", usual)), largest, self.page_limit)]
+        following = urlencode(query | ({"after": page[-1]["id"]} if page else {}))
+        paging = {"next": f"https://paddle.invalid/{kind}?{following}", "has_more": page != found}
+        return {
+            "data": [self._include(each, query) for each in page],
+            "meta": {"pagination": paging},
+        }
