@@ -1,12 +1,14 @@
 // Settings: named administrators, each with a personal token and a role.
 
-import { ADMINISTRATOR, apiRequest, canChange, READER, roleLabel } from "./api.js";
-import { ChangeForm, openDialog, openEditor } from "./dialog.js";
+import { ADMINISTRATOR, apiRequest, canChange, HELPDESK, me, READER, roleLabel } from "./api.js";
+import { now } from "./clock.js";
+import { ChangeForm, KEEP_OPEN, openDialog, openEditor } from "./dialog.js";
 import { formatTime } from "./format.js";
 import { html, useState } from "./library.js";
 import { LoadStatus, useResource } from "./polling.js";
 
 const PATH = "v1/administrators";
+const DAY_S = 86400;
 
 export function Administrators() {
   const resource = useResource(PATH, ({ kind }) => kind === "administration", { intervalMs: 30_000 });
@@ -20,8 +22,8 @@ export function Administrators() {
     ${all?.length === 0 && html`<p class="soft">Create a personal token for each administrator, so that the audit log records their names.</p>`}
     <ul class="lines">
       ${all?.map(
-        ({ name, role, since }) => html`<li key=${name}>
-          <b>${name}</b> <span class="soft">${roleLabel(role)}, added ${formatTime(since)}</span>
+        ({ name, role, since, expires }) => html`<li key=${name}>
+          <b>${name}</b> <span class="soft">${roleLabel(role)}, added ${formatTime(since)}${expires && describeEnd(expires)}</span>
           ${
             canChange() &&
             html`<button class="end" aria-label=${`Remove ${name}`} onClick=${() => openRemoveDialog(name, resource.result)}>Remove</button>`
@@ -29,22 +31,45 @@ export function Administrators() {
         </li>`,
       )}
     </ul>
-    ${
-      created &&
-      all?.some(({ name }) => name === created.name) &&
-      html`<label class="made">
-        Token for ${created.name}. Copy it now: it will not be shown again.
-        <input readonly value=${created.token} onFocus=${(event) => event.target.select()} />
-      </label>`
-    }`;
+    ${created && all?.some(({ name }) => name === created.name) && html`<${NewToken} ...${created} />`}`;
+}
+
+const describeEnd = (expires) => `, ${Date.parse(expires) > now() ? "expires" : "expired"} ${formatTime(expires)}`;
+
+const NewToken = ({ name, token, expires }) =>
+  html`<label class="made">
+    Token for ${name}${expires && describeEnd(expires)}. Copy it now: it will not be shown again.
+    <input readonly value=${token} onFocus=${(event) => event.target.select()} />
+  </label>`;
+
+const Lifetime = () =>
+  html`<label>Days until it expires<input name="expires_in" type="number" min="1" max=${me.value.subject ? 30 : 3650} placeholder=${me.value.subject ? "30" : "as long as your own token"} /></label>`;
+
+const createToken = (name, role, { expires_in: days }) =>
+  apiRequest(PATH, { method: "POST", body: { name, role, expires_in: days.value * DAY_S || undefined } });
+
+/** Let someone who has signed in with a company account create a token for the command line. */
+export function openOwnTokenDialog() {
+  const { name, role } = me.value;
+  openDialog(function OwnToken() {
+    const [created, setCreated] = useState(null);
+    const onConfirm = async (fields) => {
+      setCreated(await createToken(name, role, fields));
+      return KEEP_OPEN;
+    };
+    return html`<${ChangeForm} title="Token for the command line" submitLabel=${!created && "Create token"} onConfirm=${onConfirm} allowAnyone=${Boolean(me.value.subject)}>
+      ${
+        created
+          ? html`<${NewToken} ...${created} /><p class="soft">Put it into the environment variable <code>LICRAFT_TOKEN</code>.</p>`
+          : html`<p>The token has your name and role (${roleLabel(role)}). If you have created one before, that one stops working.</p><${Lifetime} />`
+      }
+    <//>`;
+  });
 }
 
 function openAddDialog(show) {
-  const onConfirm = async ({ called, rights }) => {
-    const created = await apiRequest(PATH, {
-      method: "POST",
-      body: { name: called.value.trim(), role: rights.value },
-    });
+  const onConfirm = async (fields) => {
+    const created = await createToken(fields.called.value.trim(), fields.rights.value, fields);
     show(created);
     return { message: `Created a token for ${created.name}. Copy it from this page.` };
   };
@@ -56,8 +81,10 @@ function openAddDialog(show) {
         <select name="rights">
           <option value=${ADMINISTRATOR}>Full access: can change the pool</option>
           <option value=${READER}>Read-only: can view, but not change</option>
+          <option value=${HELPDESK}>Helpdesk: can revoke seats, reorder the queue and assign named users</option>
         </select>
       </label>
+      <${Lifetime} />
     <//>`,
   );
 }

@@ -12,6 +12,8 @@ const KEY_RETRY_MS = 1000;
 const KEY_RETRIES = 20;
 
 export const GUEST = "guest";
+export const CLIENT = "client";
+export const HELPDESK = "helpdesk";
 export const READER = "reads";
 export const ADMINISTRATOR = "administers";
 
@@ -30,11 +32,13 @@ export const signInError = signal("");
 export const role = computed(() => (me.value ? (me.value.sees ? me.value.role : "") : undefined));
 export const canView = () => role.value !== "";
 export const canChange = () => role.value === ADMINISTRATOR;
+/** Whether the user may revoke seats, reorder the queue and assign named users. */
+export const canSupport = () => canChange() || role.value === HELPDESK;
 /** Whether the user may read the audit log, notifications and usage reports. */
 export const canAudit = () => canChange() || role.value === READER;
 export const canSeeNames = () => Boolean(me.value?.sees_names);
-/** Whether the user may read the license and the policy. */
-export const canSeeLicenseAndPolicy = () => Boolean(role.value) && role.value !== GUEST;
+/** Whether the user may read the license, the policy and the sites. */
+export const canSeeLicenseAndPolicy = () => canSeeNames() && role.value !== GUEST;
 
 export const currentToken = () => sessionStorage.getItem(TOKEN_KEY);
 export const signedIn = () => Boolean(currentToken());

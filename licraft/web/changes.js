@@ -1,7 +1,7 @@
 // The dialog for every change to seats, the queue, named users and servers. The server says what the change
 // will do, and what it did.
 
-import { ApiError, apiRequest } from "./api.js";
+import { ApiError, apiRequest, canSupport } from "./api.js";
 import { ChangeForm, openDialog, usePreview } from "./dialog.js";
 import { capitalize, formatCount, formatQuotesIn, formatTimesIn } from "./format.js";
 import { html, useState } from "./library.js";
@@ -50,7 +50,7 @@ function AdminChange({ action, parameters, undo }) {
     const result = await makeChange(path, preview);
     return { ...result, undo: undo && (() => undo(result)) };
   };
-  return html`<${PreviewedChange} path=${path} label=${LABELS[action]} dangerous=${!REVERSIBLE.includes(action)} onConfirm=${onConfirm}>
+  return html`<${PreviewedChange} path=${path} label=${LABELS[action]} dangerous=${!REVERSIBLE.includes(action)} onConfirm=${onConfirm} allowAnyone=${canSupport()}>
     ${left > 0 && html`<p class="soft" role="status">${formatCount(left, "checkout")} remaining…</p>`}
   <//>`;
 }

@@ -19,6 +19,8 @@ const conflicts = signal(0);
 
 /** What `onConfirm` returns, without sending a request, if the user has changed no field. */
 export const NO_CHANGE = { message: "Nothing was changed." };
+/** What `onConfirm` returns if the dialog shows the result itself. */
+export const KEEP_OPEN = {};
 
 export function openDialog(Content) {
   currentDialog.value = { Content, opener: focusTrail(), controller: new AbortController() };
@@ -116,6 +118,7 @@ export async function openEditor(path, shown, Form) {
 export function ChangeForm({ title, submitLabel, onConfirm, preview = {}, refusal, dangerous, allowAnyone, children }) {
   const [error, setError] = useState("");
   const [busy, setBusy] = useState(false);
+  const [isDone, setIsDone] = useState(false);
   const [dialog, alert, edited] = [useRef(null), useRef(null), useRef(false)];
   const allowed = allowAnyone || canChange();
   const obstacle = allowed && (refusal || preview.error);
@@ -137,6 +140,7 @@ export function ChangeForm({ title, submitLabel, onConfirm, preview = {}, refusa
       if (!allowed) return await signInWithForm(fields, { requireAdmin: true });
       const outcome = await onConfirm(fields, canceled);
       if (canceled.aborted) return showToast(outcome ?? {});
+      if (outcome === KEEP_OPEN) return setIsDone(true);
       closeDialog();
       showToast(outcome ?? {}, opener);
     } catch (problem) {
@@ -156,7 +160,7 @@ export function ChangeForm({ title, submitLabel, onConfirm, preview = {}, refusa
   const dismiss = (event) => {
     if (!event.cancelable) return; // A file chooser was closed, or the browser insists on closing.
     event.preventDefault();
-    if (edited.current) setError("Your input has not been saved. To close this dialog anyway, choose Cancel.");
+    if (edited.current && !isDone) setError("Your input has not been saved. To close this dialog anyway, choose Cancel.");
     else closeDialog();
   };
   const closed = ({ target }) => target.isConnected && currentDialog.value && closeDialog();
@@ -169,7 +173,7 @@ export function ChangeForm({ title, submitLabel, onConfirm, preview = {}, refusa
       ${!allowed && html`<${TokenFields} label="Admin token" inPopup />`}
       <p class="bad" role="alert" tabindex="-1" ref=${alert}>${error}</p>
       <div class="buttons">
-        <button type="button" onClick=${closeDialog}>Cancel</button>
+        <button type="button" onClick=${closeDialog}>${isDone ? "Close" : "Cancel"}</button>
         ${button && html`<button class=${dangerous && allowed ? "main harm" : "main"} aria-disabled=${busy}>${button}</button>`}
       </div>
     </form>

@@ -1,5 +1,6 @@
 // The header of every view: pool name, product version, navigation, search box and connection status.
 
+import { openOwnTokenDialog } from "./administrators.js";
 import {
   baseUrl,
   canAudit,
@@ -7,8 +8,8 @@ import {
   canSeeLicenseAndPolicy,
   canSeeNames,
   me,
-  READER,
   role,
+  roleLabel,
   signedIn,
   signInError,
   signOut,
@@ -39,7 +40,7 @@ export function Header() {
     canAudit() && ["settings", "Settings"],
   ].filter(Boolean);
   const signed = signedIn() && !tokenRejected.value;
-  const { name } = me.value;
+  const { name, subject } = me.value;
   const searchLabel = canSeeNames() ? "Search users, hosts and features" : "Search features and servers";
   return html`<header>
     <div class="brand"><b>${poolName()}</b><small class="soft">licraft ${pool.value.version}</small></div>
@@ -63,7 +64,8 @@ export function Header() {
     }
     <${ConnectionStatus} />
     ${wall && html`<a class="soft small leave" href=${viewUrl({ ...view.value, wall: "" })}>Exit wall display</a>`}
-    ${!wall && name && html`<small>${name}${role.value === READER && " (read-only)"}</small>`}
+    ${!wall && name && html`<small>${name}${!canChange() && ` (${roleLabel(role.value)})`}</small>`}
+    ${!wall && subject && html`<button onClick=${openOwnTokenDialog}>Create token</button>`}
     ${!wall && !canChange() && !name && html`<button onClick=${openSignInDialog}>${signed ? "Switch token" : "Sign in"}</button>`}
     ${!wall && signed && html`<button onClick=${signOut}>Sign out</button>`}
     <${WarningBanner} />

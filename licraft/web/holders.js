@@ -1,6 +1,6 @@
 // The table of seat holders, for one feature, all features or a search.
 
-import { apiRequest, canChange, canSeeNames } from "./api.js";
+import { apiRequest, canSeeNames, canSupport } from "./api.js";
 import { confirmChange } from "./changes.js";
 import { isLingering } from "./client-name.js";
 import { formatCount, formatDuration, formatNumber, formatTime } from "./format.js";
@@ -72,7 +72,7 @@ export function overdueSeconds(item, asOf) {
 
 /** A link to the unresponsive clients. Administrators also see the number of affected hosts. */
 export function UnresponsiveLink() {
-  const path = canChange() && `v1/authorizations?${queryWithSites({ silent: overdueAfterSeconds(), limit: INITIAL_LIMIT })}`;
+  const path = canSupport() && `v1/authorizations?${queryWithSites({ silent: overdueAfterSeconds(), limit: INITIAL_LIMIT })}`;
   const { result } = useResource(path, () => false);
   const silent = result?.authorizations.filter((item) => overdueSeconds(item, result.as_of)) ?? [];
   const machines = new Set(silent.map(({ client }) => client.host)).size;
@@ -84,7 +84,7 @@ export function UnresponsiveLink() {
 /** A "Revoke all" button for each host in `rows`, if there are only a few hosts. */
 function RevokeHostButtons({ rows }) {
   const hosts = [...Map.groupBy(rows, ({ client }) => client.host)].filter(([host]) => host);
-  if (!canChange() || hosts.length > MAX_HOST_BUTTONS) return null;
+  if (!canSupport() || hosts.length > MAX_HOST_BUTTONS) return null;
   return hosts.map(
     ([host, own]) => html`<p key=${host}>
       <b>${host}</b> holds ${formatRequested(own)} in this list.${" "}
@@ -106,7 +106,7 @@ export function Holders({ resource, label, emptyText, feature = "", onlySilent =
   // Memoize the columns so that the rows are not rendered again when other parts of the page change.
   const all = useMemo(
     () => columns(result?.as_of, !feature, result?.authorizations ?? []),
-    [result, feature, canSeeNames(), canChange()],
+    [result, feature, canSeeNames(), canSupport()],
   );
   const loadStatus = html`<${LoadStatus} resource=${resource} what="the holders" />`;
   if (!result) return loadStatus;
@@ -210,7 +210,7 @@ function NameLink({ name, bold }) {
 
 function RowActions({ one: item }) {
   const who = item.client.user || "unnamed";
-  const may = canChange();
+  const may = canSupport();
   return html`<button class=${may && "wide"} aria-label=${`Ask ${who} to release the seat`} onClick=${() => openReleaseRequestDialog(item)}>
       Ask
     </button>

@@ -1,6 +1,6 @@
 // The named users of a feature: who has a place, and dialogs that assign and remove users.
 
-import { ApiError, apiRequest, canChange } from "./api.js";
+import { ApiError, apiRequest, canSupport } from "./api.js";
 import { confirmChange } from "./changes.js";
 import { now } from "./clock.js";
 import { ChangeForm, openDialog } from "./dialog.js";
@@ -27,7 +27,7 @@ export function NamedUsers({ seats: { feature, named_users: places } }) {
     () => users.filter(({ user }) => user.includes(search.trim().toLowerCase().normalize())).map((each) => ({ ...each, id: each.user })),
     [resource.result, search],
   );
-  const all = useMemo(() => columns(feature), [feature, canChange()]);
+  const all = useMemo(() => columns(feature), [feature, canSupport()]);
   return html`<div class="named">
     <div class="title">
       <h3>Named users</h3>
@@ -41,7 +41,7 @@ export function NamedUsers({ seats: { feature, named_users: places } }) {
           onInput=${(event) => setSearch(event.target.value)}
         />`
       }
-      ${canChange() && html`<button aria-label=${`Add a named user of ${feature}`} onClick=${() => openAddDialog(feature)}>Add</button>`}
+      ${canSupport() && html`<button aria-label=${`Add a named user of ${feature}`} onClick=${() => openAddDialog(feature)}>Add</button>`}
     </div>
     ${rows.length > 0 && html`<${Table} label=${`Named users of ${feature}`} columns=${all} rows=${rows} sort=${sort} onSort=${setSort} />`}
     <${LoadStatus} resource=${resource} what="the named users" />
@@ -87,7 +87,7 @@ function columns(feature) {
       value: (row) => row.free_at ?? row.reassignable_at ?? "",
       cell: (row) => (row.free_at || isWaiting(row) ? formatTime(row.free_at ?? row.reassignable_at) : "Now"),
     },
-    canChange() && { title: "Actions", kind: "number does", cell: actions },
+    canSupport() && { title: "Actions", kind: "number does", cell: actions },
   ].filter(Boolean);
 }
 
@@ -125,7 +125,7 @@ function openAddDialog(feature, removedUser = "") {
     if (target.files[0]) target.form.elements.user.value = await readTextFile(target.files[0]);
   };
   openDialog(
-    () => html`<${ChangeForm} title=${`Add named users of ${feature}`} submitLabel="Add" onConfirm=${onConfirm}>
+    () => html`<${ChangeForm} title=${`Add named users of ${feature}`} submitLabel="Add" onConfirm=${onConfirm} allowAnyone=${canSupport()}>
       <label>User names<textarea name="user" rows="3" defaultValue=${removedUser} required spellcheck="false" autofocus /></label>
       <label class="file">Or choose a text or CSV file<input type="file" onChange=${loadFile} /></label>
       <p class="soft small">Enter login names with commas or on separate lines, or paste them from a spreadsheet. Case and domain are ignored.</p>

@@ -1,6 +1,6 @@
 // A feature's queue of waiting requests, in the order in which they will be served.
 
-import { apiRequest, canChange, canSeeNames } from "./api.js";
+import { apiRequest, canSeeNames, canSupport } from "./api.js";
 import { Cards } from "./cards.js";
 import { confirmChange } from "./changes.js";
 import { ClientName } from "./client-name.js";
@@ -65,7 +65,7 @@ export function WaitingRequests({ all, total, left, withFeature = false }) {
       waiting ${formatDuration(secondsSince(item.since))} (${waitReason(item)})${left?.(item)}
     </div>
     ${
-      canChange() &&
+      canSupport() &&
       item.place > 1 &&
       !item.site &&
       html`<button aria-label=${`Move to front: ${item.client.user || "unnamed"}`} onClick=${() => confirmChange("move-to-front", { id: item.id })}>

@@ -66,7 +66,7 @@ export function SearchResults({ search, filter }) {
       ${unknownUser && html`<${UnknownUser} key=${search} name=${search} client=${filter ?? { user: search }} silent=${queue.result.silent} unreached=${holders.result.unreached} />`}
       ${isHost && read && !people.length && html`<p>No checkouts, waiting requests or recent denials for host “<bdi>${search}</bdi>”.</p>`}
       ${answered.map((item) => html`<${UserSummary} key=${JSON.stringify(item.filter)} ...${item} known=${known} atLeast=${holders.result?.truncated} />`)}
-      ${!canSeeNames() && !other && html`<p>No feature or server matches “${search}”. This pool hides all user and host names from guests. Sign in to search for them.</p>`}
+      ${!canSeeNames() && !other && html`<p>No feature or server matches “${search}”. This pool hides all user and host names. Sign in to search for them.</p>`}
     </div>
     ${!filter && html`<${MatchingProducts} search=${search} />`}
     <${ReleaseRequests} title="Release requests" all=${asks} />

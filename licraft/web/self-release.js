@@ -1,6 +1,6 @@
 // Self-release: users release their own seats, where the policy allows it.
 
-import { canChange, canSeeLicenseAndPolicy, myName, READER, role, setName } from "./api.js";
+import { CLIENT, myName, role, setName } from "./api.js";
 import { makeChange, PreviewedChange } from "./changes.js";
 import { openDialog } from "./dialog.js";
 import { formatTime } from "./format.js";
@@ -12,8 +12,7 @@ const MAX_CHECKOUTS = 5;
 
 /** A Release button for each of the checkouts `holds` that a user may release. Administrators revoke seats instead. */
 export function ReleasableSeats({ user, holds }) {
-  const may = canSeeLicenseAndPolicy() && role.value !== READER && !canChange();
-  const path = may && `v1/releases?${new URLSearchParams({ user })}`;
+  const path = role.value === CLIENT && `v1/releases?${new URLSearchParams({ user })}`;
   const { result } = useResource(path, ({ kind, client }) => kind === "administration" || client?.user === user);
   const own = new Map(result?.seats.filter((item) => !item.refusal).map((item) => [item.checkout, item]));
   return holds.filter(({ id }) => own.has(id)).slice(0, MAX_CHECKOUTS).map(

@@ -26,7 +26,7 @@ const guestLevel = (settings) => (settings.public ? (settings.public_names ? 2 :
 export const Settings = () =>
   html`<h1 class="heading">Settings</h1>
     <section class="box side"><${Contact} /></section>
-    <section class="box side"><h2>Desktops</h2><${ConnectDesktops} /></section>
+    <section class="box side"><h2>Desktops</h2><${ConnectDesktops} /><${DesktopNames} /></section>
     <section class="box side"><${GuestAccess} /></section>
     <section class="box side"><${Administrators} /></section>
     <section class="box side"><${CompanySignInSettings} /></section>
@@ -37,6 +37,23 @@ export const Settings = () =>
 const NewSite = () =>
   html`<h2>Sites <button onClick=${() => openAddSiteDialog()}>Add site</button></h2>
     <p>A site is a pool in a branch office. It leases seats from this pool, and keeps working when its link is down.</p>`;
+
+const describeDesktops = (hasNames) => `Desktops ${hasNames ? "see who holds or waits for seats" : "see no user or host names"}.`;
+
+function DesktopNames() {
+  const hasNames = pool.value.client_names !== false;
+  const label = hasNames ? "Hide names" : "Show names";
+  const Form = ({ current, preview }) => {
+    const onConfirm = async () => {
+      await apiRequest("v1/pool", { method: "PUT", body: { client_names: !hasNames }, basedOn: current });
+      return { message: describeDesktops(!hasNames) };
+    };
+    return html`<${ChangeForm} title=${`${label} on desktops?`} submitLabel=${label} preview=${preview} onConfirm=${onConfirm}>
+      <p>Without names, the client token and guests see only seats and queues. Users then cannot ask a colleague for a seat, or release their own.</p>
+    <//>`;
+  };
+  return html`<p>${describeDesktops(hasNames)} ${canChange() && html`<button onClick=${() => openEditor("v1/pool", pool.value, Form)}>${label}</button>`}</p>`;
+}
 
 function GuestAccess() {
   // A pool without tokens ignores the guest settings and treats every request as an administrator's.

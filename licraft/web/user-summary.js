@@ -1,6 +1,6 @@
 // The search summary for one user or host: queue position, reason for a denial, and whom to contact.
 
-import { canChange } from "./api.js";
+import { canSupport } from "./api.js";
 import { confirmChange } from "./changes.js";
 import { secondsSince } from "./clock.js";
 import { contactOf, LinkedText } from "./contact.js";
@@ -62,7 +62,7 @@ export function UserSummary({ name, filter, select, known, atLeast }) {
       html`<p>
         ${who} has ${atLeast && "at least "}${formatRequested(holds)}: ${formatSeatsByFeature(holds)}.${" "}
         ${
-          canChange() &&
+          canSupport() &&
           html`<button onClick=${() => confirmChange("revoke", filter)} aria-label=${`Revoke all seats of ${name}`}>
             Revoke all
           </button>`

@@ -112,6 +112,12 @@ def test_sign_in_change_and_sign_out(page, pool):
     sign_in(page, "rita")
     expect(page.get_by_role("banner")).to_contain_text("rita@example.com (read-only)")
 
+    click_buttons(page, "Create token")
+    page.get_by_role("dialog").get_by_role("button", name="Create token").click()
+    token = page.get_by_label("Token for rita@example.com, expires").input_value()
+    click_buttons(page, "Close")
+    assert pool.ask("alpha", "GET", "/v1/me", token=token)["role"] == "reads"
+
 
 @pytest.mark.browser_errors("400 POST /token")
 def test_a_dialog_keeps_its_input_through_a_refresh_and_a_new_sign_in(page, provider):
