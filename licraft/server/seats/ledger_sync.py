@@ -425,12 +425,10 @@ class LedgerSync:
         peers = self._context.peers
         if digest and peers.supports(server, CONDITIONAL_REVOKE_RPC):
             request = ConditionalRevokeRequest([id], digest)
-            return (
-                await peers.call(server, CONDITIONAL_REVOKE_RPC, request, _RPC_TIMEOUT_S)
-            ).revoked
-        return (
-            await peers.call(server, REVOKE_RPC, RevokePeerRequest([id]), _RPC_TIMEOUT_S)
-        ).revoked
+            call = peers.call(server, CONDITIONAL_REVOKE_RPC, request, _RPC_TIMEOUT_S)
+        else:
+            call = peers.call(server, REVOKE_RPC, RevokePeerRequest([id]), _RPC_TIMEOUT_S)
+        return (await call).revoked
 
     async def revoke_on_any_peer(
         self, servers: Iterable[str], id: str, digest: str = ""

@@ -17,6 +17,7 @@ from licraft.cli.common.terminal.messages import is_stderr_terminal as is_stderr
 from licraft.cli.common.terminal.messages import print_message as print_message
 from licraft.cli.common.terminal.messages import sanitize_for_terminal as sanitize_for_terminal
 from licraft.errors import InvalidRequest
+from licraft.util.plurals import format_list
 
 type Columns[T] = Mapping[str, Callable[[T], object]]
 """Maps each column heading of a table to a function that returns a row's value for that column."""
@@ -144,8 +145,7 @@ def print_table[T](columns: Columns[T], rows: Iterable[T], optional: Sequence[st
 def join_names(names: Sequence[str], limit: int = 9) -> str:
     """Join names for use in a sentence, for example `cad, cam and 3 more`."""
     left = len(names) - limit
-    parts = [*names[:limit], f"{left} more"] if left > 0 else list(names)
-    return " and ".join(filter(None, (", ".join(parts[:-1]), parts[-1]))) if parts else ""
+    return format_list([*names[:limit], f"{left} more"] if left > 0 else list(names))
 
 
 def format_age(time: str) -> str:

@@ -47,7 +47,7 @@ from licraft.server.seats.queue_order import TOP_PRIORITY
 from licraft.server.seats.revocations import digest_checkout
 from licraft.server.sites.operations import ListHolders
 from licraft.util.clock import format_timestamp
-from licraft.util.plurals import format_count
+from licraft.util.plurals import format_count, format_list
 from licraft.util.value_parsing import format_duration
 
 _MAX_WAITERS_CHECKED = 200
@@ -113,7 +113,7 @@ class SeatPlanner:
         missing += [
             f"the site {each.site} ({each.explanation})" for each in listing.unreached or ()
         ]
-        notes = [f"Checkouts at {_join(missing)} are not included."] if missing else []
+        notes = [f"Checkouts at {format_list(missing)} are not included."] if missing else []
         notes += ["There are more checkouts: repeat this afterward."] if listing.truncated else []
         if not found:
             return ChangePreview(title, notes, f"no checkouts of {whose} were found")
@@ -171,7 +171,7 @@ class SeatPlanner:
             detail = f"cannot reach the site {site} ({listing.unreached[0].explanation})"
             return Problem(409, DenialCode.INVALID_REQUEST, detail)
         silent = [name for name, as_of in listing.as_of.items() if as_of is None]
-        unless = f", unless it is on {_join(silent)}, which did not respond" if silent else ""
+        unless = f", unless it is on {format_list(silent)}, which did not respond" if silent else ""
         return Problem(404, DenialCode.NOT_FOUND, f"this checkout has ended{unless}")
 
     def _describe_losses(self, checkouts: Sequence[AuthorizationView]) -> Iterator[str]:
@@ -190,15 +190,17 @@ class SeatPlanner:
         names = {each.server for each in checkouts} & servers.keys()
         if down := sorted(name for name in names if not servers[name].is_active):
             yield (
-                f"The pool cannot reach {_join(down)}, so it cannot confirm the change, and does "
-                "not know who else shares a seat there."
+                f"The pool cannot reach {format_list(down)}, so it cannot confirm the change, and "
+                "does not know who else shares a seat there."
             )
 
     def _warn_of_sharers(self, checkouts: Sequence[AuthorizationView]) -> str:
         """Name the users of shared seats, and the servers that are too old to list them."""
         warnings = []
         if shared := [each for each in checkouts if len(_list_users([each])) > 1]:
-            warnings.append(f"{_join(_list_users(shared))} use shared seats: all are affected.")
+            warnings.append(
+                f"{format_list(_list_users(shared))} use shared seats: all are affected."
+            )
         owners = {
             each.server
             for each in checkouts
@@ -207,8 +209,8 @@ class SeatPlanner:
         }
         if old := sorted(n for n in owners if not self._context.peers.supports(n, HOST_RPC)):
             warnings.append(
-                f"Other users may share a seat on {_join(old)}, and would lose it too. Servers "
-                "of licraft 1.2 do not name them."
+                f"Other users may share a seat on {format_list(old)}, and would lose it too. "
+                "Servers of licraft 1.2 do not name them."
             )
         return " ".join(warnings)
 
@@ -269,7 +271,7 @@ class SeatPlanner:
                     if len(apps) == 1
                     else "keep their seats until they exit"
                 )
-                lines.append(f"{_join(apps)} {keep}.")
+                lines.append(f"{format_list(apps)} {keep}.")
         else:
             lines = [
                 f"{owner} has booked {seats} from {format_timestamp(booking.from_s)}. The booking "
@@ -328,7 +330,9 @@ class SeatPlanner:
             names = [name_holder(each.client) for each in ahead[:_MAX_PASSED_NAMED]]
             names += [f"{len(ahead) - len(names)} more"] if len(ahead) > len(names) else []
             seats = self._format_seats([request])
-            lines.append(f"The request for {seats} moves ahead of {_join(names) or 'nobody'}.")
+            lines.append(
+                f"The request for {seats} moves ahead of {format_list(names) or 'nobody'}."
+            )
             if request.reason in _WAITS_FOR:
                 lines.append(f"It still has to wait for {_WAITS_FOR[request.reason]}.")
 
@@ -337,7 +341,7 @@ class SeatPlanner:
                 return problem
             now = await self._queue.find_moved(own[0].id)
             places = [f"number {each.place} in the queue for {each.feature}" for each in now]
-            return f"{who} is now {_join(places)}." if now else f"{who} is no longer waiting."
+            return f"{who} is now {format_list(places)}." if now else f"{who} is no longer waiting."
 
         facts = [(each.id, each.feature, each.count) for each in own], moved
         preview = ChangePreview(f"Move {who} to the front of the queue?", lines)
@@ -404,11 +408,7 @@ class SeatPlanner:
             unit = self._unit_of(name)
             text = format_count(count, unit) + ("" if name == f"{unit}s" else f" of {name}")
             texts.append(f"{text} ({units[name, paid_with]} {paid_with})" if paid_with else text)
-        return _join(texts)
-
-
-def _join(names: Sequence[str]) -> str:
-    return " and ".join(filter(None, (", ".join(names[:-1]), *names[-1:])))
+        return format_list(texts)
 
 
 def _name_app(client: ClientInfo, site: str = "") -> str:
@@ -420,7 +420,7 @@ def _name_app(client: ClientInfo, site: str = "") -> str:
 def _describe_loss(names: Iterable[str]) -> str:
     apps = list(dict.fromkeys(names))
     lose = "loses its seats at its" if len(apps) == 1 else "lose their seats at their"
-    return f"{_join(apps)} {lose} next heartbeat, and may exit without saving."
+    return f"{format_list(apps)} {lose} next heartbeat, and may exit without saving."
 
 
 def _list_users(checkouts: Iterable[AuthorizationView]) -> list[str]:
@@ -430,7 +430,7 @@ def _list_users(checkouts: Iterable[AuthorizationView]) -> list[str]:
 
 def _name_users(checkouts: Sequence[AuthorizationView]) -> str:
     sites = {each.site for each in checkouts}
-    return _join(_list_users(checkouts)) + (
+    return format_list(_list_users(checkouts)) + (
         f" at {site}" if len(sites) == 1 and (site := sites.pop()) else ""
     )
 

@@ -23,7 +23,7 @@ from licraft.server.checkout.quotas.product_quotas import describe_price
 from licraft.server.context import ServerContext
 from licraft.server.seats.grants import GrantManager
 from licraft.server.seats.pool_use import list_use
-from licraft.util.plurals import format_count
+from licraft.util.plurals import format_count, format_list
 
 _NOT_BORROWED = "it is uncounted, but this server could not borrow seats in time: try again"
 MAX_HOLDS_ITEMIZED = 200
@@ -168,8 +168,7 @@ class ShortageDenials:
             "idle at sites": counts.idle_at_sites,
             "booked but idle": counts.booked,
         }
-        parts = [f"{count} {name}" for name, count in numbers.items() if count]
-        return " and ".join(", ".join(parts).rsplit(", ", 1))
+        return format_list([f"{count} {name}" for name, count in numbers.items() if count])
 
     def _list_conditions(
         self, seats: FeatureSeats, in_use_by_server: Mapping[str, int]
