@@ -12,7 +12,7 @@ pytest_plugins = ["support.real.pool_fixtures"]
 
 def test_event_stream_resumes_after_a_server_failure(enduring):
     urls = list(enduring.urls.values())
-    with Client(urls, enduring.client, user="ann") as client:
+    with Client(urls, enduring.admin, user="ann") as client:
         told = client.events(["granted", "returned"], user="ann", last=5)
         client.checkout("sim").checkin()
         first = list(islice(told, 2))

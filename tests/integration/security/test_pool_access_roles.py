@@ -200,6 +200,28 @@ def test_public_names_show_users_but_not_administrator_activity(busy):
         watching.read()  # It ends.
 
 
+def test_desktops_can_be_given_the_view_of_a_guest(busy):
+    def run(*arguments):
+        done = busy.licraft(*arguments, token=busy.client, at="alpha")
+        return done.stdout + done.stderr
+
+    lmstat = "lmstat", "-f", "cad"
+    named = run(*lmstat)
+    assert "secret-holder" in named
+    assert "no names" in busy.licraft("pool", "set", "--desktops", "seats", at="alpha").stdout
+    try:
+        hidden, why = run(*lmstat), run("why", "cad")
+        for text in (named, hidden):
+            assert "Total of 100 licenses in use" in text
+        assert "100 of 100" in why
+        paths = [path for call, path, _ in example_requests() if call.method == "GET"]
+        paths = [path for path in paths if path not in ("/v1/events", "/metrics")]
+        bodies = [busy.ask("alpha", "GET", path, token=busy.client).body for path in paths]
+        assert "secret" not in str([hidden, why, bodies, past_events(busy, busy.client)])
+    finally:
+        busy.licraft("pool", "set", "--desktops", "names", at="alpha")
+
+
 def test_read_only_role_changes_nothing(busy):
     token = busy.licraft("admin", "add", "rita", "--role", "reads", at="alpha").stdout.strip()
     found = allowed_responses(busy, token)
@@ -236,4 +258,19 @@ def test_administrator_is_named_in_the_audit_log_until_the_token_is_revoked(busy
         assert busy.licraft("admin", "remove", "jürgen", at="gamma").returncode == 0
         watching.read()  # It ends.
     assert check_in() == 401
+
+
+def test_a_token_that_expires_ends_its_stream_and_its_repeated_requests(busy):
+    add = "admin", "add", "tim", "--role", "administers", "--expires", "4s"
+    token = busy.licraft(*add, at="alpha").stdout.strip()
+
+    def check_in():
+        return busy.ask("alpha", "POST", "/v1/checkins", {"tokens": []}, token=token).status
+
+    assert [check_in() for _ in range(5)] == [200] * 5
+    with stream(busy, token=token) as watching:
+        assert watching.status_code == 200
+        watching.read()  # It ends.
+    assert check_in() == 401
+    assert re.search(r"tim +administers +20\S+ +20", busy.licraft("admin", "list").stdout)
     assert busy.licraft("admin", "remove", "jürgen").returncode == 1

@@ -13,8 +13,9 @@ from support.real.processes import ServerPool
 def stream_lines(
     pool: ServerPool, server: str, place: str = "", **wanted: str
 ) -> Iterator[Iterator[str]]:
-    """The lines that one server streams."""
-    headers = {"authorization": f"Bearer {pool.client}"}
+    """The lines that one server streams. Past events have names only for an administrator."""
+    token = pool.admin if place or "last" in wanted else pool.client
+    headers = {"authorization": f"Bearer {token}"}
     headers |= {"last-event-id": place} if place else {}
     url = f"{pool.urls[server]}/v1/events"
     with httpx.stream("GET", url, params=wanted, headers=headers, timeout=20) as answer:
