@@ -1,22 +1,42 @@
 """`vendor refuse` keeps the list in vendor.pub, also when an old register is restored."""
 
 import json
-from datetime import date
+import shlex
+from datetime import timedelta
 from pathlib import Path
 
 import pytest
+from click.testing import CliRunner
+from support.runner.dates import today
 
+from licraft.cli.main import cli
 from licraft.client import Client, NotLicensed
 from licraft.licensing.keys import generate, load_public_keys, load_refusals, public_text
 from licraft.offline.machine_id import read_machine_id
 from licraft.schema.refusal_list import ALWAYS, hash_code, hash_pool_key
-from tests.unit.cli.licenses.test_vendor_cancel import CANCEL, MOVE, sell
-from tests.unit.cli.licenses.test_vendor_routine import DELIVER, KEY_A, KEY_B, SELL, day, run
 
+KEY_A, KEY_B = 43 * "a", 43 * "b"
+SELL = "code --key vendor.key --customer Acme --feature cad"
+CANCEL, MOVE = "cancel --key vendor.key", "move --key vendor.key"
+DELIVER = "deliver out --pub vendor.pub"
 REFUSE = "refuse --pub vendor.pub"
 PUBLIC, REGISTER = Path("vendor.pub"), Path("sales.csv")
 
 pytestmark = pytest.mark.usefixtures("key", "default_register")
+
+
+def run(words, status=0):
+    done = CliRunner().invoke(cli, ["vendor", *shlex.split(words)])
+    assert done.exit_code == status, done.output
+    return done
+
+
+def day(days):
+    return today() + timedelta(days)
+
+
+def sell(id="a"):
+    return run(f"{SELL} --id {id} --count 10 --expires {day(20)} --pool-key {KEY_A}")
 
 
 def entry_of(sold):
@@ -31,8 +51,7 @@ def test_the_list_has_canceled_and_moved_codes_with_their_last_days():
     run(f"{CANCEL} b --expires {day(5)} --yes")
     run(f"{MOVE} c --pool-key {KEY_B}")
     assert "3 added, 0 expired: build your next release" in run(REFUSE).stdout
-    last_day = date.fromisoformat(str(day(5)))
-    assert load_refusals(PUBLIC) == {now: ALWAYS, later: last_day, moved: ALWAYS}
+    assert load_refusals(PUBLIC) == {now: ALWAYS, later: day(5), moved: ALWAYS}
     text = PUBLIC.read_text()
     assert json.loads(run(f"{REFUSE} --json").stdout) == {"entries": 3, "added": 0, "removed": 0}
     assert (PUBLIC.read_text(), load_public_keys(PUBLIC)) == (text, keys)
