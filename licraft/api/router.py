@@ -6,6 +6,8 @@ from dataclasses import dataclass, replace
 from functools import partial
 from urllib.parse import quote
 
+import msgspec
+
 from licraft.api.access import AccessLevel
 from licraft.api.cors_compression import PREFLIGHT, ResponseOptions, accepts_gzip
 from licraft.api.endpoint import Endpoint, PendingResponse
@@ -212,6 +214,9 @@ class Router:
         address = client_address(peer, headers.items(), self._proxies)
         allowed = endpoint.authorize(authorization, address)
         if isinstance(allowed, Problem):
+            if allowed.status == 503 and route in CLIENT_ROUTES:
+                # A load balancer would avoid this server, because of a token that anyone can forge.
+                allowed = msgspec.structs.replace(allowed, status=401)
             return build_problem_response(allowed)
         is_anonymous_write = authorization is None and request.method not in _READ_METHODS
         if (route.access is AccessLevel.ADMIN or is_anonymous_write) and headers.get(

@@ -102,6 +102,10 @@ TRIED: dict[str, list[str]] = {
         "notify: {mail: {to: a, from: c@d.example}}",
     ],
     "notify.webhook": ["notify: {webhook: {url: 'https://a.example/x', secret_file: s}}"],
+    "oidc": [
+        "{tokens: {admin: a, client: b},"
+        " oidc: {issuer: 'https://id.example.com', client_id: c, roles: {reads: [r]}}}"
+    ],
     "peer_listen": ["peer_listen: '127.0.0.1:9000'"],
     "peer_tls": [
         "{peer_tls: {ca: ca.crt, cert: /a.crt, key: a.key}, peer_listen: '0.0.0.0:7800'}",
