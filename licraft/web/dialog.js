@@ -127,7 +127,8 @@ export function ChangeForm({ title, submitLabel, onConfirm, preview = {}, refusa
     dialog.current.showModal();
     if (document.activeElement === alert.current) dialog.current.querySelector(".buttons button").focus();
   }, []);
-  useEffect(() => void (error && alert.current.scrollIntoView({ block: "nearest" })), [error]);
+  // A preview that a conflict has reloaded can push the error out of view.
+  useEffect(() => void (error && alert.current.scrollIntoView({ block: "nearest" })), [error, button]);
   const submit = async (event) => {
     event.preventDefault();
     if (busy || !button) return;
