@@ -35,6 +35,7 @@ NAMES_HIDDEN = Problem(
     403,
     DenialCode.NOT_AUTHORIZED,
     "this pool shows no user or host names to the client token: use a personal token",
+    cause="names_hidden",
 )
 
 

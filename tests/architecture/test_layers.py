@@ -76,7 +76,7 @@ SERVER_LAYERS = (
 """The layers of `server/`, lowest first. Its other modules assemble them, and may import all."""
 
 INNER_LAYERS = {
-    "api": "http metrics roles access route_declaration concurrency_limit routes guests"
+    "api": "http metrics roles access route_declaration concurrency_limit routes redaction"
     " etags endpoint credentials connection_file openapi",
     "cli.backup": "archive directory contents usage_log retention cold verification restore_state",
     "cli.common": "terminal connection parameters views",

@@ -259,7 +259,8 @@ class FakeLicenseServer:
         )
         self.set_leader_priority = stub_component(change=PriorityAnswer).change
         admin.backups.record_backup = lambda: None
-        admin.administrators.remove = lambda _: None
+        admin.administrators.remove = admin.administrators.record_refused_token = lambda *_: None
+        self.clock = SimpleNamespace(wall=lambda: 0.0)
         admin.process_control.reload = lambda name: asyncio.sleep(0, ReloadReport(name, []))
         admin.process_control.send_action = lambda *_, anyway: None
 

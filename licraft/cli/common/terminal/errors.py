@@ -86,6 +86,8 @@ _REMEDIES: tuple[tuple[type[BaseException], str, str], ...] = (
         "ask the vendor to resend the code along with its vendor.pub, and list that key in "
         "`vendor_keys` on the servers",
     ),
+    (NotAuthorized, "token_expired", ""),
+    (NotAuthorized, "names_hidden", ""),
     (
         NotAuthorized,
         "",
