@@ -1,7 +1,7 @@
 // Modal dialogs for changing the pool. Only one is open at a time. This module owns their input, previews,
 // errors, cancellation and focus.
 
-import { apiRequest, baseUrl, canChange, describeError, role } from "./api.js";
+import { apiRequest, baseUrl, canChange, describeError, me, role, roleLabel } from "./api.js";
 import { focusTrail, restoreFocus } from "./focus.js";
 import { html, signal, useEffect, useRef, useState } from "./library.js";
 import { staleSince } from "./state.js";
@@ -171,6 +171,7 @@ export function ChangeForm({ title, submitLabel, onConfirm, preview = {}, refusa
       ${children}
       ${allowed && preview.loading && html`<p class="soft" role="status">Checking…</p>`}
       ${obstacle && html`<p class="bad refusal" role="status">${obstacle}</p>`}
+      ${!allowed && me.value.name && html`<p class="wait">${me.value.name} (${roleLabel(role.value)}) may not make this change.</p>`}
       ${!allowed && html`<${TokenFields} label="Admin token" inPopup />`}
       <p class="bad" role="alert" tabindex="-1" ref=${alert}>${error}</p>
       <div class="buttons">

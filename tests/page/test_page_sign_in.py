@@ -16,7 +16,7 @@ expect = pytest.importorskip("playwright.sync_api").expect
 pytestmark = [pytest.mark.gate, pytest.mark.browser_errors(NO_TOKEN)]
 
 BUTTON = "Sign in with your company account"
-GROUPS = {"erika": ["admins"], "rita": ["auditors"], "nils": ["staff"]}
+GROUPS = {"erika": ["admins"], "rita": ["auditors"], "hans": ["desk"], "nils": ["staff"]}
 SHORT_S = 10
 LONG_WAIT_MS = 1000 * READY_S
 
@@ -119,6 +119,7 @@ def test_sign_in_change_and_sign_out(page, pool):
     assert pool.ask("alpha", "GET", "/v1/me", token=token)["role"] == "reads"
 
 
+@pytest.mark.soak
 @pytest.mark.browser_errors("400 POST /token")
 def test_a_dialog_keeps_its_input_through_a_refresh_and_a_new_sign_in(page, provider):
     provider.control(lifetime_s=SHORT_S)
@@ -147,6 +148,25 @@ def test_a_removed_user_loses_access_when_the_token_ends(page, pool, provider, g
     expect(page.locator(".warning")).to_contain_text("Your sign-in has expired.")
     expect(page.get_by_role("button", name="Edit contact")).to_have_count(0)
     assert pool.ask("beta", "GET", "/v1/pool", token=read_token(page)).status == 401
+
+
+@pytest.mark.soak
+@pytest.mark.browser_errors("403 GET .*")
+def test_a_dialog_explains_a_role_that_was_lowered(page, provider):
+    provider.control(lifetime_s=SHORT_S)
+    sign_in(page)
+    type_contact(page, "Too late")
+    provider.control(groups={"erika": ["auditors"]})
+    expect(page.get_by_role("dialog")).to_contain_text("(read-only) may not make this change")
+
+
+@pytest.mark.soak
+def test_the_helpdesk_signs_in_and_creates_a_token_that_expires(page, pool):
+    sign_in(page, "hans")
+    click_buttons(page, "Create token", "Create token")
+    field = page.get_by_label("Token for hans@example.com, expires")
+    me = pool.ask("alpha", "GET", "/v1/me", token=field.input_value())
+    assert (me["name"], me["role"]) == ("hans@example.com", "helpdesk")
 
 
 @pytest.mark.soak
