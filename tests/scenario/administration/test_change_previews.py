@@ -240,5 +240,13 @@ async def test_simultaneous_moves_conflict_only_in_the_same_queue(other, statuse
         await pool.advance(3.0)
         queue = (await ann.send("GET /v1/queue")).body["waiting"]
         calls = [f"/v1/changes/move-to-front?id={each['id']}" for each in queue]
+        for name in "alpha", "beta":
+            handlers = pool.server(name).admin.change_handlers
+
+            async def commit_after_both_plans(command, commit=handlers.commit):
+                await asyncio.sleep(1.0)
+                return await commit(command)
+
+            handlers.commit = commit_after_both_plans
         assert await confirm_at_once(dict(zip((ann, bob), calls, strict=True))) == statuses
         await waiting
