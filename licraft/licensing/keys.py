@@ -249,9 +249,10 @@ def write_updates_url(path: Path, url: str) -> None:
 def load_refusals(path: Path) -> dict[str, date]:
     """Return the list in a public key file. Raises LicenseError."""
     load_public_keys(path)
+    text = _read_whole_key_file(path, FileKind.VENDOR_PUBLIC_KEY)
     try:
-        return parse_refusals(_read_whole_key_file(path, FileKind.VENDOR_PUBLIC_KEY))
-    except TextError as error:
+        return parse_refusals(text)
+    except ValueError as error:
         raise LicenseError(f"{path}: {error}") from None
 
 

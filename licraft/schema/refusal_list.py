@@ -11,8 +11,6 @@ from collections.abc import Mapping
 from contextlib import suppress
 from datetime import date
 
-from licraft.errors import TextError
-
 MAX_KEY_FILE_BYTES = 1024 * 1024
 ALWAYS = date.min
 """The last valid day of an entry without a date, which no clock can be set back to."""
@@ -38,7 +36,7 @@ def _hash(text: str) -> str:
 
 
 def parse_refusals(text: str) -> dict[str, date]:
-    """Return the earliest last day of each hash in a key file. Raises TextError."""
+    """Return the earliest last day of each hash in a key file. Raises ValueError."""
     refusals: dict[str, date] = {}
     for entry in ENTRY.findall(text):
         name, last_day = _parse_entry(entry)
@@ -50,7 +48,7 @@ def _parse_entry(entry: str) -> tuple[str, date]:
     if match := _VALUE.fullmatch(entry):
         with suppress(ValueError):
             return match[1], date.fromisoformat(match[2]) if match[2] else ALWAYS
-    raise TextError(f"the line `Refuse: {entry[:40]}` is damaged")
+    raise ValueError(f"the line `Refuse: {entry[:40]}` is damaged")
 
 
 def format_refusals(refusals: Mapping[str, date]) -> str:

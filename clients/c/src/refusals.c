@@ -9,7 +9,11 @@ struct refusal {
     char hash[16], last_day[11];
 };
 
-/* Parse the `Refuse:` lines of vendor.pub. Returns a result code and sets `error`. */
+static int compare_refusals(const void *one, const void *other) {
+    return memcmp(one, other, sizeof(struct refusal));
+}
+
+/* Parse and sort the `Refuse:` lines of vendor.pub. Returns a result code and sets `error`. */
 static int read_refusals(struct client *client, const char *text, licraft_error *error) {
     static const char mark[] = "Refuse:";
     size_t count = 0;
@@ -31,21 +35,24 @@ static int read_refusals(struct client *client, const char *text, licraft_error 
                              size < 40 ? (int)size : 40, text);
         memcpy(entry->hash, text, 16);
     }
+    if (count) qsort(client->refusals, count, sizeof *client->refusals, compare_refusals);
     return LICRAFT_OK;
 }
 
 /* Return the entry with the earliest last day for some text, or NULL. */
 static const struct refusal *find_refusal(const struct client *client, const char *text,
                                           size_t size) {
-    const struct refusal *found = NULL, *entry = client->refusals;
+    const struct refusal *all = client->refusals;
+    size_t low = 0, high = client->refusal_count;
     unsigned char digest[32];
     char hash[17];
     sha256_of(text, size, digest), to_hex(digest, 8, hash);
-    for (; entry < client->refusals + client->refusal_count; entry++)
-        if (!memcmp(entry->hash, hash, 16) &&
-            (!found || strcmp(entry->last_day, found->last_day) < 0))
-            found = entry;
-    return found;
+    while (low < high) {
+        size_t middle = (low + high) / 2;
+        if (memcmp(all[middle].hash, hash, 16) < 0) low = middle + 1;
+        else high = middle;
+    }
+    return low < client->refusal_count && !memcmp(all[low].hash, hash, 16) ? &all[low] : NULL;
 }
 
 /* Return the entry of a license code, given as a JSON string, or NULL. */

@@ -87,7 +87,7 @@ class LicenseProofVerifier:
         try:
             self.refusals = parse_refusals("\n".join(files))
             """The last valid day of each canceled code and leaked pool key, by its hash."""
-        except TextError as error:
+        except ValueError as error:
             raise InvalidRequest(f"vendor_key: {error}", "invalid_request") from None
         self._skipped_codes = ""  # The end of each nonce. It only grows, so that retries end.
         if not 1 <= len(self._vendor_keys) <= MAX_TRUSTED_KEYS:
