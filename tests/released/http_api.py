@@ -179,6 +179,8 @@ def _format_schema(kinds: list[Schema]) -> str:
 
 _CHARACTER_CLASS = re.compile(r"\^\[(?:\\[\[\]]|[!-Z_-~])+\]\+\$")
 """A pattern that only lists the allowed ASCII characters."""
+_WORDS = re.compile(r"\^\(([a-z|]+)\)\$")
+"""A pattern that only lists the allowed words."""
 
 
 def _keeps(key: str, own: Any, bound: Any) -> bool:
@@ -194,4 +196,6 @@ def _keeps(key: str, own: Any, bound: Any) -> bool:
         )
         if _CHARACTER_CLASS.fullmatch(own) and _CHARACTER_CLASS.fullmatch(bound):
             return all(re.match(bound, c) for c in map(chr, range(128)) if re.match(own, c))
+        if (words := _WORDS.fullmatch(own)) and (allowed := _WORDS.fullmatch(bound)):
+            return set(words[1].split("|")) <= set(allowed[1].split("|"))
     return key not in ("pattern", "enum") or own == bound

@@ -123,7 +123,7 @@ def test_only_those_who_may_read_the_audit_log_see_it_in_the_events(pool):
     reader = send(pool, "POST", "administrators", {"name": "uwe", "role": "reads"})["token"]
     assert send(pool, "PUT", "pool", {"mail_to": ["oncall@example.com"]}).status == 200
     assert send(pool, "PUT", "features/cad/borrowing", {"enabled": True}).status == 200
-    secrets = re.compile(r"uwe|oncall@|admin [0-9a-f]{8}")
+    secrets = re.compile(r"uwe|mail_to|admin token")
     for token in (pool.admin, reader):
         assert len(set(secrets.findall(json.dumps(past_events(pool, token))))) == 3
     seen = past_events(pool, pool.client)
