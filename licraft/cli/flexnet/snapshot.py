@@ -208,7 +208,7 @@ class LmstatSnapshot:
         self, seats: FeatureView, set_aside: list[FlexnetHolder | FlexnetReservation]
     ) -> Mapping[str, int]:
         """Count a feature's seats in use whose holders could not be listed, by server."""
-        if not self.unlisted:
+        if not (self.unlisted or (self.set_aside.is_hidden and _has_only_prices(seats))):
             return {}
         listed = Counter[str]()
         for checkout in self.checkouts.get(seats.feature, []):
@@ -216,7 +216,7 @@ class LmstatSnapshot:
         # The seats of a product and leveled units are known only for the pool as a whole.
         if _has_only_prices(seats):
             known = listed.total() + sum(entry.count for entry in set_aside)
-            return {min(self.unlisted): seats.seat_counts.in_use - known}
+            return {min(self.unlisted, default=self.view.server): seats.seat_counts.in_use - known}
         if seats.leveled:
             return {min(self.unlisted): seats.in_use - listed.total()}
         return {
