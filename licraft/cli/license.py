@@ -6,7 +6,7 @@ import re
 from collections.abc import Callable, Container, Iterable, Iterator, Sequence
 from contextlib import nullcontext, suppress
 from dataclasses import replace
-from datetime import UTC, datetime
+from datetime import UTC, date, datetime
 from itertools import groupby
 from operator import attrgetter, itemgetter
 from os.path import isfile
@@ -144,7 +144,8 @@ def show(pool_options: PoolOptions, as_text: bool, feature: str | None) -> None:
 
     A code grants seats only if its STATUS is `valid`. Otherwise STATUS gives the reason:
     `not_started`, `expired`, `other_pool`, `bad_signature`, or `superseded` (another code REPLACES
-    it). A code with a PRICE has no seats: its feature is paid with seats of another feature.
+    it). A row with `canceled` is the vendor's cancellation of another code. A code with a PRICE has
+    no seats: its feature is paid with seats of another feature.
 
     \b
     licraft license show
@@ -469,14 +470,15 @@ def _save_node_locked_license(pool_options: PoolOptions, texts: Sequence[str]) -
     except OSError as error:
         raise CommandError(f"{path} cannot be written: {error.strerror}") from None
     features = join_names(sorted({code.feature for code in own}))
+    what = "the cancellation of this" if all(code.cancels for code in own) else "this"
     pool_options.print_result(
-        {"path": str(path)}, f"saved this machine's license for {features} as {path}"
+        {"path": str(path)}, f"saved {what} machine's license for {features} as {path}"
     )
     return True
 
 
 def _has_expired(code: LicenseCode) -> bool:
-    return code.expires is not None and code.expires < datetime.now(UTC).date()
+    return (code.expires or date.max) < datetime.now(UTC).date() and not code.cancels
 
 
 @license.command("add-code")
@@ -587,6 +589,8 @@ def _print_codes(codes: Sequence[CodeView]) -> None:
         from licraft.licensing.prices import format_price
 
         columns["PRICE"] = lambda code: format_price(code) or None
+    if any(code.cancels for code in codes):
+        columns["CANCELS"] = lambda code: code.cancels or None
     if any(code.named_users for code in codes):
         from licraft.licensing.license_models import format_model
 

@@ -58,6 +58,11 @@ class Cancellations:
         for id in (code.cancels, *(code.replaces or ())) if code.cancels and code.trusted else ():
             self._by_code.setdefault((code.vendor, code.feature, id), []).append(code)
 
+    def has_cancellation(self, code: LicenseCode) -> bool:
+        """Return whether `code` is one of these cancellations."""
+        known = self._by_code.get((code.vendor, code.feature, code.cancels), ())
+        return any(each.code == code.code for each in known)
+
     def list_for(self, code: LicenseCode) -> list[LicenseCode]:
         """Return the cancellations that name `code`, even if it expires by their last day."""
         return self._by_code.get((code.vendor, code.feature, code.id), [])

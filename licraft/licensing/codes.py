@@ -15,6 +15,7 @@ import re
 import secrets
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
+from dataclasses import replace
 from datetime import UTC, date, datetime, timedelta
 from difflib import get_close_matches
 from functools import lru_cache
@@ -601,6 +602,9 @@ def vendor_of(code: LicenseCode, keys: Iterable[VendorPublicKey]) -> str:
 
 def code_view(code: LicenseCode, status: str) -> CodeView:
     """Convert a license code to its HTTP API representation."""
+    if code.cancels:  # Its terms only make earlier releases ignore it.
+        plain = replace(code, count=0, expires=None, options=((REPLACES, ""),))
+        return msgspec.structs.replace(code_view(plain, status), cancels=code.cancels)
     model = {"count": code.count, **model_fields(code)}
     return CodeView(
         id=code.id,

@@ -111,6 +111,8 @@ def read_license_file(text: str, keys: Iterable[VendorPublicKey], pool: str) -> 
         raise LicenseError(
             f"this server has no vendor key to check license codes with. {ADD_VENDOR_KEY_HINT}"
         )
+    # A pool's own file keeps a cancellation even after the key that signed it has been retired.
+    has_trusted_code = any(code.trusted for code in file.codes)
     untrusted = (
         _format_entry_error(
             document,
@@ -120,7 +122,7 @@ def read_license_file(text: str, keys: Iterable[VendorPublicKey], pool: str) -> 
             f"{distrust(code, trusted_keys)}",
         )
         for index, code in enumerate(file.codes)
-        if not code.trusted
+        if not (code.trusted or (code.cancels and has_trusted_code))
     )
     _raise_if_errors(untrusted, cause="untrusted_vendor")
     return file

@@ -207,7 +207,7 @@ class FeatureView(Struct):
     """The last day with at least as many licensed seats as today, counting renewals; or null."""
     status: str
     """Either valid, or why no seats are granted: expired, not_started, other_pool, bad_signature,
-    superseded or removed.
+    superseded, removed or canceled.
     """
     borrowing: BorrowingView
     """How servers borrow seats from each other."""

@@ -92,6 +92,8 @@ class CodeView(Struct):
     """Whether the vendor forbids writing off offline seats that have a proof."""
     grace_days: int | None = None
     """For how many days after the code expires seats with a proof may be kept; null for 7."""
+    cancels: str | UnsetType = UNSET
+    """Only for a cancellation, whose `count` is 0: the id of the code that it has removed."""
     # Only a price code has these fields. Its `count` is 0, because it grants no seats.
     paid_with: str | UnsetType = UNSET
     """For a price code, the feature whose seats (units) pay for the product."""

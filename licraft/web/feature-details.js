@@ -111,8 +111,8 @@ function FeatureLicense({ name }) {
       ${codes.map(
         (code) => html`<li key=${code.id}>
           ${describeCode(code, false)}${pool.value.site && " of a code"} ${code.status === "not_started" && `from ${formatDate(code.starts)} `}
-          ${code.expires ? `until ${formatExpiry(code.expires)}` : "with no expiration"}
-          <${CodeStatus} status=${code.status} />
+          ${code.expires ? `until ${formatExpiry(code.expires)}` : !code.cancels && "with no expiration"}
+          ${!code.cancels && html`<${CodeStatus} status=${code.status} />`}
           <small class="soft">Vendor ${code.vendor}, code ${code.id}</small>
         </li>`,
       )}

@@ -98,6 +98,7 @@ function seatsInUse({ feature: name, paid_with: paidWith }) {
 }
 
 function CodeChange({ code, sign }) {
+  if (code.cancels) return html`<li class="minus"><b aria-hidden="true">+</b><span>${describeCode(code, false)} for <b>${code.feature}</b></span></li>`;
   const inUse = sign === "−" ? seatsInUse(code) : 0;
   const what = code.paid_with
     ? html`<b>${code.feature}</b> at ${[formatPrice(code), ...priceTerms(code)].join(", ")}`

@@ -68,6 +68,6 @@ function AcceptDialog({ vendor }) {
   const reasons = held.map(({ feature, reason }) => `${feature}: ${reason}`).filter((reason) => !result?.lines.some((line) => line.startsWith(reason)));
   return html`<${ChangeForm} title="Accept the held update?" submitLabel="Install" dangerous preview=${preview} refusal=${!held.length && "No update is held anymore."} onConfirm=${onConfirm}>
     <${LicenseChanges} preview=${result && { ...result, lines: [...reasons, ...result.lines] }} />
-    <p>You can roll the license back afterward.</p>
+    ${result && !result.added?.some((code) => code.cancels) && html`<p>You can roll the license back afterward.</p>`}
   <//>`;
 }

@@ -24,11 +24,12 @@ const STATUSES = {
   not_started: "Starts later",
   expired: "Expired",
   superseded: "Replaced",
+  canceled: "Canceled",
   other_pool: "For another pool",
   bad_signature: "Vendor not trusted",
 };
 
-const STATUS_CLASSES = { valid: "", not_started: "", superseded: "soft", expired: "soft" };
+const STATUS_CLASSES = { valid: "", not_started: "", superseded: "soft", expired: "soft", canceled: "soft" };
 
 const column = (title, value, text, kind = "") => ({ title, kind, value, cell: text });
 
@@ -43,9 +44,9 @@ function describeVendor(fingerprint) {
 const COLUMNS = [
   column("Feature", (code) => code.feature, (code) => html`<b><bdi>${code.feature}</bdi></b>`, "wraps"),
   column("Seats", (code) => code.count, (code) => (code.paid_with ? formatPrice(code) : describeCode(code, false)), "wraps"),
-  column("Versions", (code) => code.version ?? NEVER, (code) => (code.version ? `up to ${code.version}` : "all versions")),
+  column("Versions", (code) => code.version ?? NEVER, (code) => (code.version ? `up to ${code.version}` : !code.cancels && "all versions")),
   column("From", (code) => code.starts ?? "", (code) => code.starts && html`<${Day} day=${code.starts} />`, "from"),
-  column("Until", (code) => code.expires ?? NEVER, (code) => (code.expires ? html`<${Day} day=${code.expires} />` : "no expiration"), "until"),
+  column("Until", (code) => code.expires ?? NEVER, (code) => (code.expires ? html`<${Day} day=${code.expires} />` : !code.cancels && "no expiration"), "until"),
   column("Status", (code) => code.status, ({ status }) => html`<span class=${STATUS_CLASSES[status] ?? "bad"}>${STATUSES[status] ?? status}</span>`),
   column("Vendor", (code) => code.vendor, (code) => html`<bdi class="soft" title=${`License code ${code.id}`}>${describeVendor(code.vendor)}</bdi>`, "vendor wraps"),
 ];

@@ -76,6 +76,7 @@ export const priceTerms = ({ cap, level = [], add_up: addUp }) =>
 
 /** Describe a license code: `5 seats of cad`, or for a price code `sim at 25 units per seat`. */
 export function describeCode(code, withFeature = true) {
+  if (code.cancels) return withFeature ? `the cancellation of code ${code.cancels} for ${code.feature}` : `Cancellation of code ${code.cancels}`;
   if (code.named_users) {
     const seats = code.uncounted ? "" : ` sharing ${formatCount(code.count, "seat")}`;
     return `${formatCount(code.named_users, "named user")}${seats}${withFeature ? ` of ${code.feature}` : ""}`;

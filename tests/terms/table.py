@@ -10,7 +10,7 @@ from math import inf
 
 from licraft.testing import InProcessPool, run_virtual
 from terms.oracle import Code
-from terms.world import KEYS, World
+from terms.world import KEYS, Canceling, World
 
 LATENCY_S = 0.01
 SITES = {"site": 1, "site of three": 1, "two sites": 2}
@@ -77,6 +77,10 @@ CHANGES = {
     "renewed while others grow": renew_last_and_enlarge_others,
     "key replaced": lambda codes: tuple(replace(code, key="B") for code in codes),
     "code removed": lambda codes: codes[:-1],
+    "code canceled": lambda codes: Canceling(codes[:-1], codes[-1]),
+    "code canceled for a later day": lambda codes: Canceling(
+        edit(days=(-9, 100), replaces=lambda code: code)(codes), codes[-1]
+    ),
     "edition added": lambda codes: (*codes, edit(edition="max", version=3, count=1)(codes)[-1]),
     "key added": lambda codes: (*codes, replace(codes[0], key="B", count=4, support="")),
     "price raised": edit(price=lambda code: code.price and code.price + 2),
@@ -270,6 +274,8 @@ def list_cells():
                 has_cap = any(code.price and code.count < inf for code in old)
                 if not (has_cap or holding.mode == "named"):  # Sites refuse those.
                     plays += [("site", each) for each in (*holding.operations, *AT_SITES)]
+                if isinstance(new, Canceling):  # It takes effect when it is installed.
+                    plays = [each for each in plays if "midnight" not in each[1]]
                 cells += [Cell(place, feature, license, name, change, its) for place, its in plays]
     return {str(cell): cell for cell in cells}
 
@@ -338,7 +344,7 @@ async def _play(w, cell):
     await w.ask_for_too_much(everywhere="cut" not in operation)
     if operation not in RACES:
         plain = Code(3, key="B", days=(-9, 99)) if cell.feature == "cad" else Code(9, days=(-9, 99))
-        for codes in (new, old):
+        for codes in (new, (*new, new.canceled) if isinstance(new, Canceling) else old):
             await w.install((*codes, plain))
             await w.ask_for_too_much()
     if "cut" in operation:

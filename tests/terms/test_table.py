@@ -16,6 +16,7 @@ from licraft.core.seats.quota import COVERS_HOLDERS_SINCE, QuotaState
 from licraft.server.checkout.eligibility.pricing import Pricing
 from licraft.server.checkout.offline_tickets import TicketIssuer
 from licraft.server.checkout.quotas.shared_claims import SharedClaims
+from licraft.server.license import manager
 from licraft.server.license.code_selection import CodeSelection
 from terms.suite import sample_names
 from terms.table import HOLDINGS, list_cells, play
@@ -173,6 +174,18 @@ def test_a_cell_fails_without_each_rule(mutant, name, monkeypatch):
     # Later state versions also limit combinations, which hides some of these mutants.
     write_state_version(monkeypatch, COVERS_HOLDERS_SINCE)
     assert_killed(mutant, partial(play, list_cells()[name]))
+
+
+@pytest.mark.parametrize("place", ["pool", "site"])
+def test_a_canceled_code_returns_without_the_rule(place):
+    cell = list_cells()[f"{place} | cad | editions | checkout with proof | code canceled | nothing"]
+    play(cell)
+    mutant = Mutant(
+        "a canceled code stays away",
+        {(manager, "apply_cancellations"): lambda installed, file, keys, state_version: file},
+        killed_by="excess",
+    )
+    assert_killed(mutant, partial(play, cell))
 
 
 def test_an_extension_counts_against_both_keys_even_without_a_new_claim(monkeypatch):

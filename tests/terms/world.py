@@ -15,6 +15,7 @@ from support.virtual.live_claims import assert_no_checkout_is_released
 from support.virtual.sites import back_up, restore
 
 from licraft.core.licenses.license_terms import terms_of_code
+from licraft.licensing.cancellations import make_cancellation
 from licraft.licensing.keys import VendorPrivateKey, public_key_from_hex
 from licraft.offline.ticket import parse_ticket
 from licraft.schema.bookings import BookingChange, BookingRequest
@@ -25,7 +26,7 @@ from licraft.schema.policies import PolicyRequest
 from licraft.schema.problems import Problem
 from licraft.testing import SiteLink
 from licraft.testing.clock import WALL_S
-from licraft.vendor import make_code
+from licraft.vendor import make_code, read_code
 from terms.oracle import Code, Need, Use, count_left, find_excess
 
 TODAY = datetime.fromtimestamp(WALL_S, UTC).date()
@@ -81,6 +82,15 @@ def _sign(code, mode, pool_key):
     return text
 
 
+class Canceling(tuple):
+    """The codes of a license file that also has the cancellation of the code `canceled`."""
+
+    def __new__(cls, codes, canceled):
+        self = super().__new__(cls, codes)
+        self.canceled = canceled
+        return self
+
+
 class World:
     """A pool, perhaps with `sites`. Ann works at `home`, which is the first of them.
 
@@ -92,6 +102,7 @@ class World:
         self.home = sites[0] if sites else pool
         self.link = self.site_limits = None
         self.history = []
+        self.canceled = set()
         self._expired = []
         self._heartbeats_s = pool.now()
         self._has_removed_users = False
@@ -145,13 +156,20 @@ class World:
     async def install(self, codes, *, settle=True, later=()):
         self.trace.append(f"install {codes}" + f", and from tomorrow {later}" * bool(later))
         server = self._server(self.pool, "admin")
-        signed = (_sign(code, self.mode, server.state.pool_key) for code in (*codes, *later))
+        signed = [_sign(code, self.mode, server.state.pool_key) for code in (*codes, *later)]
+        if isinstance(codes, Canceling):
+            self.trace.append(f"  with the cancellation of {codes.canceled}")
+            self.canceled.add(codes.canceled)
+            old = read_code(_sign(codes.canceled, self.mode, server.state.pool_key), ())
+            signed.append(make_cancellation(KEYS[codes.canceled.key or "A"], old, TODAY).code)
+        revives = not self.canceled.isdisjoint(codes)
+        codes = tuple(code for code in codes if code not in self.canceled)
         lines = "".join(f"- code: {text}\n" for text in signed)
         self.licenses.append(codes)
         self.history.append(codes)
         text = f"sequence: {next(self._numbers)}\ncodes:\n{lines}"
         done = await server.admin.change_handlers.install_license(text, alone=True, force=True)
-        assert not isinstance(done, Problem), done
+        assert not isinstance(done, Problem) or (revives and "has canceled" in done.detail), done
         if settle:
             await self.settle()
         for site in reversed(self.sites) if self.link is None else ():

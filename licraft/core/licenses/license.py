@@ -32,6 +32,8 @@ LAST_DAY = "last_day"
 """The option with a canceled sale's last day. The cancellation of a moved code has none."""
 CANCELLATION_EXPIRES = date(2000, 1, 1)
 """The `expires` of every cancellation, so that earlier releases take it for an expired code."""
+CANCELS_SINCE = 9
+"""The state version from which a pool applies cancellations (`licensing.cancellations`)."""
 UNCOUNTED_SEATS = 10**9
 """The seats that stand for no limit, so that an uncounted feature needs no rules of its own.
 
@@ -310,6 +312,11 @@ def license_code_statuses(
     )
     codes = license.codes
     alone = [code.status(pool, today, pool_key) for code in codes]
+    if state_version >= CANCELS_SINCE and CodeStatus.EXPIRED in alone:
+        alone = [
+            CodeStatus.CANCELED if status is CodeStatus.EXPIRED and code.cancels else status
+            for code, status in zip(codes, alone, strict=True)
+        ]
     by_name = [state_version >= _CODES_ADD_UP_SINCE and code.replaces is not None for code in codes]
     named = _find_replaced_codes(codes, alone) if any(by_name) else set()
     if all(by_name) and not named:
@@ -408,13 +415,19 @@ def compute_entitlements(
     `license_code_statuses` for `state_version`.
     """
     by_feature: dict[str, list[tuple[LicenseCode, CodeStatus]]] = {}
+    canceled: dict[str, LicenseCode] = {}
     for code, status in zip(
         license.codes,
         license_code_statuses(license, pool, today, pool_key, state_version),
         strict=True,
     ):
-        if code.price is None:
+        if status is CodeStatus.CANCELED:
+            canceled[code.feature] = replace(code, expires=None)
+        elif code.price is None:
             by_feature.setdefault(code.feature, []).append((code, status))
+    # A cancellation gives a feature its status only if the feature has no other code.
+    sold = {code.feature for code in license.codes if not code.cancels} if canceled else set()
+    by_feature |= {f: [(c, CodeStatus.CANCELED)] for f, c in canceled.items() if f not in sold}
     return {
         feature: _feature_entitlement(feature, rows, servers, state_version)
         for feature, rows in sorted(by_feature.items())

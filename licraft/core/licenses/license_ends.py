@@ -43,6 +43,6 @@ def find_license_ends(
         last = found.get(code.feature, date.min)
         starts = code.starts or date.min
         is_reached = starts <= today or (starts - last).days <= 1
-        if is_reached and code.status(pool, today, pool_key) in _USABLE:
+        if is_reached and not code.cancels and code.status(pool, today, pool_key) in _USABLE:
             found[code.feature] = max(last, code.expires or date.max)
     return ends

@@ -178,7 +178,7 @@ def find_expired_features(
         status = code.status(pool, today, pool_key)
         if status is CodeStatus.VALID:
             valid.add(code.feature)
-        elif status is CodeStatus.EXPIRED and code.expires:
+        elif status is CodeStatus.EXPIRED and code.expires and not code.cancels:
             ends[code.feature] = max(code.expires, ends.get(code.feature, code.expires))
     return {feature: day for feature, day in ends.items() if feature not in valid}
 

@@ -26,7 +26,8 @@ def invalid_license_alerts(state: PoolState, products: Iterable[FeatureSeats]) -
         )
     groups: dict[tuple[CodeStatus, str], list[FeatureSeats]] = {}
     for seats in (*state.table.features.values(), *products):
-        if seats.status not in (CodeStatus.VALID, CodeStatus.EXPIRED) and not seats.is_removed:
+        is_fault = seats.status not in (CodeStatus.VALID, CodeStatus.EXPIRED, CodeStatus.CANCELED)
+        if is_fault and not seats.is_removed:
             starts = str(seats.starts) if seats.status is CodeStatus.NOT_STARTED else ""
             groups.setdefault((seats.status, starts), []).append(seats)
     for (status, starts), group in groups.items():

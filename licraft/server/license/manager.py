@@ -17,6 +17,7 @@ from licraft.alerts.alerts import make_alert, multi_feature_alert_params
 from licraft.core.codec import encode_entry
 from licraft.core.command_outcomes import CommandEffect, CommandOutcome, DenialCode
 from licraft.core.licenses.license import (
+    CANCELS_SINCE,
     CodeStatus,
     LicenseCode,
     LicenseFile,
@@ -26,6 +27,7 @@ from licraft.core.licenses.license import (
 from licraft.core.log.commands import InstallLicense, LogEntry, ReportLicenseConflict
 from licraft.core.pool.state import PoolState
 from licraft.errors import LicenseError, NotExecuted, ProposalError, TextError
+from licraft.licensing.cancellations import Cancellations
 from licraft.licensing.codes import describe_code, read_code
 from licraft.licensing.keys import VendorPublicKey, public_key_from_hex
 from licraft.licensing.license_checks import unusable_file_error
@@ -48,6 +50,7 @@ from licraft.server.license.expiry import ExpiryMonitor, format_truncated_list
 from licraft.server.license.merge import (
     FileComparison,
     append_license_codes,
+    apply_cancellations,
     compare_with_installed,
     describe_merge,
     explain_unusable_file,
@@ -111,6 +114,7 @@ class LicenseManager:
         self._previous_copy = None if isinstance(found, TextError) and found.missing else found
         self._had_lease = False
         self._is_reconcile_due = False
+        self._refreshed_version = CANCELS_SINCE
         self._reconcile_task: asyncio.Task[None] | None = None
         self._sync_task: asyncio.Task[None] | None = None
         # Install one file at a time, because two could be too large for one log entry.
@@ -170,6 +174,9 @@ class LicenseManager:
                 self._verified_catalog = uplink.catalog.digest
                 self._parent_keys = uplink.catalog.vendor_keys
                 self.use_vendor_keys(self._own_keys)
+        if self._refreshed_version < CANCELS_SINCE <= self.state.version:
+            self._is_reconcile_due = True  # A cancellation may have waited for the upgrade.
+        self._refreshed_version = self.state.version
         if self.conflict and self.conflict.pool_sequence < self.state.license.sequence:
             self.conflict = None
             # The new file may be another vendor's, and leave the conflict unresolved.
@@ -288,6 +295,9 @@ class LicenseManager:
     async def check_plan(self, plan: PlannedLicense) -> PlannedLicense:
         """Complete a plan. Raise `LicenseError` if its file would be rejected."""
         installed = self.state.license
+        file = await asyncio.to_thread(self._apply_cancellations, installed, plan.file)
+        canceled = Cancellations(file.codes) if file is not plan.file else Cancellations()
+        plan = replace(plan, file=file, canceled=[c for c in plan.file.codes if c in canceled])
         if plan.file.sequence <= installed.sequence and not plan.file.says_the_same(installed):
             raise _stale_file_error(plan.file, installed.sequence)
         await asyncio.to_thread(reject_license_faults, plan.file, self.state)
@@ -312,6 +322,9 @@ class LicenseManager:
                 f"this pool is the site {uplink.connection.site}, which leases its seats: install "
                 f"the license in the parent pool {uplink.connection.parent}"
             )
+
+    def _apply_cancellations(self, installed: LicenseFile, file: LicenseFile) -> LicenseFile:
+        return apply_cancellations(installed, file, self._keys, self.state.version)
 
     def _merge_text(self, text: str, alone: bool) -> PlannedLicense:
         """Parse a vendor's license file or codes, and merge them into the pool's file."""
@@ -343,8 +356,14 @@ class LicenseManager:
 
     def _merge_codes_text(self, installed: LicenseFile, text: str) -> LicenseFile:
         """Parse the license codes in `text`, and return the pool's file with them added."""
-        codes = [self._parse_and_validate_license_code(code) for code in split_codes(text)]
-        return self._add_new_codes(installed, codes)
+        texts = split_codes(text)
+        # A sale that has moved ends with cancellations for both pools.
+        own = [each for each in texts if not self._cancels_elsewhere(each)] or texts
+        return self._add_new_codes(installed, list(map(self._parse_and_validate_license_code, own)))
+
+    def _cancels_elsewhere(self, text: str) -> bool:
+        code = read_code(text, self._keys)
+        return bool(code.cancels) and code.pool_key not in (None, self.state.pool_key)
 
     def _add_new_codes(
         self, installed: LicenseFile, codes: Sequence[LicenseCode], sequence: int = 0
@@ -377,6 +396,7 @@ class LicenseManager:
             for _ in range(_MAX_INSTALL_ATTEMPTS):
                 installed = self.state.license
                 file = await asyncio.to_thread(update, installed)
+                file = await asyncio.to_thread(self._apply_cancellations, installed, file)
                 if file is installed:
                     return installed.sequence
                 await asyncio.to_thread(reject_license_faults, file, self.state)
@@ -397,7 +417,7 @@ class LicenseManager:
         code = read_code(text, self._keys)
         if code.is_local:
             raise LicenseError(explain_local_code(code))
-        what = f"the code for {describe_code(code)}, id {code.id},"
+        what = f"{'' if code.cancels else 'the code for '}{describe_code(code)}, id {code.id},"
         match code.status(state.pool, state.pool_day, state.pool_key):
             case CodeStatus.BAD_SIGNATURE:
                 raise self._untrusted_code_error(code)
@@ -411,7 +431,7 @@ class LicenseManager:
                     f"{what} is bound to the pool `{code.pool}`; this pool is `{state.pool}`: ask "
                     "the vendor for a code for this pool"
                 )
-            case CodeStatus.EXPIRED:
+            case CodeStatus.EXPIRED if not code.cancels:
                 raise LicenseError(
                     f"{what} expired on {code.expires}: ask the vendor for a new one"
                 )
@@ -457,6 +477,7 @@ class LicenseManager:
 
     async def _reconcile_local_files(self) -> None:
         """Install any local license file that is newer than the pool's, and report any conflict."""
+        await self._remove_canceled_codes()
         if self._configured_path is not None:
             await self._install_if_newer(
                 self._configured_path,
@@ -469,6 +490,16 @@ class LicenseManager:
         await self._publish_conflict(await self._find_conflict())
         if self._is_reconcile_due:
             await asyncio.sleep(_RETRY_S)
+
+    async def _remove_canceled_codes(self) -> None:
+        """Apply the cancellations that an earlier release has installed as expired codes."""
+        codes = self.state.license.codes
+        if any(map(Cancellations(codes).__contains__, codes)):
+            REQUESTER.set(AdminRequester("license cancellation", self._server))
+            try:
+                await self.update_installed_file(lambda installed: installed)
+            except ProposalError:
+                self._is_reconcile_due = True
 
     async def _install_if_newer(self, source: Path, text: TextOrError) -> bool:
         """Install a license file from this server's disk if it is newer than the pool's.
@@ -673,7 +704,7 @@ def _find_unverified_features(
 ) -> frozenset[str]:
     """Return the features that have a license code that none of `keys` has signed."""
     features = set()
-    for code in codes:
+    for code in (each for each in codes if not each.cancels):
         try:
             trusted = read_code(code.code, keys).trusted
         except LicenseError:  # The code was written by a different licraft release.

@@ -14,6 +14,7 @@ from enum import IntEnum
 
 from licraft.core.command_outcomes import DenialCode
 from licraft.core.licenses.license import (
+    CANCELS_SINCE,
     CodeStatus,
     LicenseCode,
     LicenseFile,
@@ -21,6 +22,7 @@ from licraft.core.licenses.license import (
 )
 from licraft.core.pool.state import PoolState
 from licraft.errors import LicenseError
+from licraft.licensing.cancellations import Cancellations
 from licraft.licensing.codes import vendor_of
 from licraft.licensing.keys import VendorPublicKey
 from licraft.licensing.license_checks import find_license_faults
@@ -62,7 +64,8 @@ def compare_with_installed(
 ) -> FileComparison:
     """Return how `file` compares with the pool's installed license file."""
     known = {code.code for code in installed.codes}
-    if is_addition(file, installed) and known.issuperset(code.code for code in file.codes):
+    canceled = Cancellations(installed.codes)
+    if is_addition(file, installed) and all(c.code in known or c in canceled for c in file.codes):
         return FileComparison.SAME
     return _compare_by_vendor(file, installed, keys)[0]
 
@@ -176,6 +179,44 @@ def renumber_earlier_file(
     return _build_license_file(earlier.pool, installed.sequence + 1, rows)
 
 
+def apply_cancellations(
+    installed: LicenseFile, file: LicenseFile, keys: Sequence[VendorPublicKey], state_version: int
+) -> LicenseFile:
+    """Return the pool's next `file` with all its cancellations, and without the canceled codes.
+
+    Every change of the license passes through here, so no canceled code returns. Raise
+    `LicenseError` if such a return is all that `file` would change.
+    """
+    had = {code.code: code for code in installed.codes if code.cancels and code.trusted}
+    has = {code.code: code for code in file.codes if code.cancels and code.trusted}
+    if state_version < CANCELS_SINCE:  # An older server could still roll it back.
+        if has.keys() - had.keys():
+            raise LicenseError(
+                "a cancellation can be installed only when all servers run licraft 2.0 or later: "
+                "finish the upgrade first"
+            )
+        return file
+    canceled = Cancellations((had | has).values())
+    void = [code for code in file.codes if code in canceled]
+    lost = [code for text, code in had.items() if text not in has]
+    if not (void or lost or any(code.cancels and not code.trusted for code in file.codes)):
+        return file
+    rows = list(zip(file.codes, file_numbers(file), strict=True))
+    old_rows = zip(installed.codes, file_numbers(installed), strict=True)
+    numbers = {vendor_of(code, keys): number for code, number in (*old_rows, *rows)}
+    rows = [
+        (code, n) for code, n in rows if code.trusted or not code.cancels if code not in canceled
+    ]
+    rows += ((code, numbers[vendor_of(code, keys)]) for code in lost)
+    is_unchanged = {code for code, _ in rows} == set(installed.codes)
+    if void and is_unchanged and file.sequence > installed.sequence:
+        raise LicenseError(
+            f"the vendor has canceled the code {void[0].id} for {void[0].feature}, so it cannot be "
+            "installed again: ask the vendor for a new code"
+        )
+    return _build_license_file(file.pool, file.sequence + (file is installed), rows)
+
+
 def explain_unusable_file(file: LicenseFile, merged: LicenseFile, state: PoolState) -> str:
     """Return why a vendor's `file` has nothing that this pool can use, or else "".
 
@@ -194,7 +235,8 @@ def explain_unusable_file(file: LicenseFile, merged: LicenseFile, state: PoolSta
     installed = state.license.codes
     statuses = Counter(map(find_status, file.codes))
     is_known = any(code.vendor == new.vendor for new in file.codes[:1] for code in installed)
-    if is_known and statuses == {CodeStatus.EXPIRED: 1}:
+    cancels = any(code.cancels and find_status(code) is CodeStatus.EXPIRED for code in file.codes)
+    if cancels or (is_known and statuses == {CodeStatus.EXPIRED: 1}):
         return ""
     kept = {code.code for code in merged.codes}
     removed = {find_status(code) for code in installed if code.code not in kept}
@@ -252,9 +294,10 @@ def _compare_by_vendor(
 
     Return the overall result, and the installed sequence number of the vendor that determined it.
     """
-    installed = _split_by_vendor(pools, keys)
+    canceled = Cancellations(pools.codes)
+    installed = _split_by_vendor(pools, keys, canceled)
     found = []
-    for vendor, part in _split_by_vendor(file, keys).items():
+    for vendor, part in _split_by_vendor(file, keys, canceled).items():
         has = installed.get(vendor, _VendorSection())
         # Codes that no key verifies may come from several vendors, so use the pool's sequence
         # number.
@@ -270,14 +313,18 @@ def _compare_by_vendor(
 
 
 def _split_by_vendor(
-    file: LicenseFile, keys: Sequence[VendorPublicKey]
+    file: LicenseFile, keys: Sequence[VendorPublicKey], applied: Cancellations | None = None
 ) -> dict[str, _VendorSection]:
-    """Split a license file into one section per vendor."""
+    """Split a license file into one section per vendor.
+
+    The `applied` cancellations and their codes are left out: a file means the same without them.
+    """
     parts: dict[str, _VendorSection] = {}
     for code, number in zip(file.codes, file_numbers(file), strict=True):
         part = parts.setdefault(vendor_of(code, keys), _VendorSection())
         part.number = max(part.number, number)
-        part.codes.append((code.code, code.distribution, code.threshold))
+        if applied is None or not (code in applied or applied.has_cancellation(code)):
+            part.codes.append((code.code, code.distribution, code.threshold))
     return parts
 
 

@@ -22,6 +22,7 @@ from licraft.core.counting.seat_counting import count_seats, list_reported_use, 
 from licraft.core.licenses.license import (
     UNCOUNTED_SEATS,
     CodeStatus,
+    LicenseCode,
     LicenseFile,
     licensed_seat_counts,
 )
@@ -76,6 +77,8 @@ class PlannedLicense:
     summary: str = "Codes to add"
     vendor_sequence: int = 0
     """The number of the vendor's file, if that replaces the vendor's earlier codes."""
+    canceled: Sequence[LicenseCode] = ()
+    """The codes that cancellations have removed from `file`."""
 
 
 def preview_license_change(
@@ -119,11 +122,19 @@ def preview_license_change(
     less += _describe_replaced_targets(state, new, description)
     shared = {each.feature for each in find_shared_names(state, state.license, keys)}
     less += (s.describe() for s in find_shared_names(state, new, keys) if s.feature not in shared)
+    known = frozenset(code.code for code in state.license.codes)
+    less += (
+        f"{code.feature}: the vendor has canceled code {code.cancels}. Once this is installed, "
+        "neither a rollback nor an old file brings that code back"
+        for code in new.codes
+        if code.cancels and code.code not in known
+    )
     lines = _truncate(less, _MAX_LOSSES, "more reduction") + _truncate(
         later, _MAX_LISTED, "more feature"
     )
+    left_out = [code for code in plan.canceled if code.code not in known][:_MAX_LISTED]
+    lines += (f"{c.feature}: code {c.id} is left out: the vendor has canceled it" for c in left_out)
     lines += islice(_describe_dropped_settings(state, new), _MAX_LISTED)
-    known = frozenset(code.code for code in state.license.codes)
     mine = [
         code for code in new.codes if code.status(pool, today, key) is not CodeStatus.OTHER_POOL
     ]

@@ -15,6 +15,7 @@ from licraft.core.pool.policy import NO_POLICY
 from licraft.core.pool.state import PoolState
 from licraft.core.seats.allocation_table import AllocationTable
 from licraft.errors import LicenseError
+from licraft.licensing.cancellations import Cancellations
 from licraft.licensing.codes import describe_code, read_code, vendor_of
 from licraft.licensing.keys import VendorPublicKey
 from licraft.licensing.license_checks import find_license_faults
@@ -126,16 +127,19 @@ class _FeatureUpdate:
         self._chains = _ReplacementChains([*installed, *published])
         today = state.pool_day
         offered = {code.code for code in published}
+        canceled = Cancellations([*installed, *published])
         self.missing_successors = [
             code
             for code in installed
             if code.replaces and code.code not in offered and not _has_expired(code, today)
             if _is_bound_to(code, state) and vendor_of(code, [vendor])
+            if not (code.cancels or code in canceled)
         ]
         """The installed renewals and upgrades that the vendor's file does not know."""
         self._already_replaced = self._chains.find_replaced(self.missing_successors)
         known = {code.code for code in installed}
         new = [c for c in published if c.code not in known and c.id not in self._already_replaced]
+        new = [code for code in new if code not in canceled]
         current = [code for code in new if not _has_expired(code, today)]
         links = self._chains.find_links(
             [code for code in (*installed, *current) if not _has_expired(code, today)],
@@ -170,6 +174,8 @@ class _FeatureUpdate:
 
     def _find_doubt(self, group: _Codes) -> str:
         """Return why the vendor or the administrator may not want these codes, or ""."""
+        if ids := [code.cancels for code in group if code.cancels]:
+            return f"it cancels the code {', '.join(ids)}, which cannot be undone"
         if any(map(self._state.past_licenses.was_removed, group)):
             doubt = "an administrator has removed it from this pool before"
             return f"{doubt}; {harm}" if (harm := self._find_harm([], group)) else doubt
@@ -291,7 +297,8 @@ def _hold(codes: _Codes, reason: str, *, is_rejected: bool = False) -> HeldUpdat
 
 
 def _make_file(codes: _Codes) -> LicenseFile:
-    return LicenseFile(None, 1, "", tuple(codes))
+    canceled = Cancellations(codes)
+    return LicenseFile(None, 1, "", tuple(code for code in codes if code not in canceled))
 
 
 def _is_bound_to(code: LicenseCode, state: PoolState) -> bool:
@@ -300,7 +307,7 @@ def _is_bound_to(code: LicenseCode, state: PoolState) -> bool:
 
 
 def _has_expired(code: LicenseCode, day: date) -> bool:
-    return code.expires is not None and code.expires < day
+    return code.expires is not None and code.expires < day and not code.cancels
 
 
 def _overlap(code: LicenseCode, other: LicenseCode) -> bool:

@@ -37,7 +37,7 @@ def print_installed_codes(client: Client, index: int, ids: Collection[str]) -> N
         codes = [
             code
             for code in (client.license(index).codes if ids else ())
-            if code.id in ids and code.status in ("valid", "not_started")
+            if code.id in ids and code.status in ("valid", "not_started", "canceled")
         ]
         for code in codes[:_MAX_DESCRIBED]:
             click.echo(sanitize_for_terminal(f"  {_describe_code(code)}"))
@@ -55,6 +55,8 @@ def print_code_changes(preview: LicensePreview) -> None:
 
 
 def _describe_code(code: CodeView) -> str:
+    if code.cancels:
+        return f"the cancellation of the code {code.cancels} for {code.feature}"
     amount = format_code_amount(code)
     if code.paid_with:
         what = f"{code.feature}, priced at {code.price} {code.paid_with},"

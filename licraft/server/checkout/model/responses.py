@@ -290,6 +290,8 @@ def explain_code_status(status: CodeStatus, starts: date | None, expires: date |
             )
         case CodeStatus.BAD_SIGNATURE:
             return "its license code is not signed by a trusted vendor"
+        case CodeStatus.CANCELED:
+            return "the vendor has canceled its license"
         case CodeStatus.REMOVED:
             return "it is no longer in the license file"
         case _:

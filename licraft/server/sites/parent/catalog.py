@@ -234,7 +234,7 @@ def _select_dated_codes(
 
     def is_leasable(code: LicenseCode) -> bool:
         status = code.status(state.pool, state.pool_day, state.pool_key)
-        if status in (CodeStatus.BAD_SIGNATURE, CodeStatus.OTHER_POOL):
+        if code.cancels or status in (CodeStatus.BAD_SIGNATURE, CodeStatus.OTHER_POOL):
             return False
         if code.price is None:
             return not code.named_users and code.feature not in named

@@ -4,10 +4,7 @@ import json
 from pathlib import Path
 
 import pytest
-
-from licraft.licensing.sales_register import read_sales
-from licraft.vendor import LicenseError, Register, make_code, write_keys
-from tests.unit.cli.licenses.test_vendor_routine import (
+from unit.cli.licenses.test_vendor_routine import (
     DELIVER,
     KEY_A,
     KEY_B,
@@ -19,6 +16,9 @@ from tests.unit.cli.licenses.test_vendor_routine import (
     day,
     run,
 )
+
+from licraft.licensing.sales_register import read_sales
+from licraft.vendor import LicenseError, Register, make_code, write_keys
 
 CANCEL = "cancel --key vendor.key"
 MOVE = "move --key vendor.key"
