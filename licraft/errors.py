@@ -191,7 +191,7 @@ class NotLicensed(Denied):
     * `other_feature`: the code is for another feature.
     * `other_terms`: the code does not cover the requested version, options or count.
     * `expired`, `not_started`: the code's last day has passed, or its first day has not come yet.
-    * `canceled`: the vendor has canceled the code, and the application's `vendor_key` lists it.
+    * `canceled`: the code's cancellation is installed, or the application's `vendor_key` lists it.
     * `replaced`: another code for this machine replaces the code.
     * `pool_license`: the code is for a pool. Install it on a license server.
     * `unsupported`: the code has a restriction that only a newer application can check.

@@ -1,7 +1,7 @@
 """The terms that a new license code inherits from the codes that it renews or replaces.
 
-A term that is missing from a code is unlimited, and a code cannot be revoked. A term that an order
-does not name therefore stays as it was. An order removes a term by listing it in `without`.
+A term that is missing from a code is unlimited, and a customer can keep any code. A term that an
+order does not name therefore stays as it was. An order removes a term by listing it in `without`.
 """
 
 import math

@@ -1,7 +1,7 @@
 """Reading of orders from a CSV file, as spreadsheets and shops export it.
 
-A code cannot be revoked, and a term that is left out is unlimited. A column or a cell whose meaning
-is uncertain is therefore an error, and is never guessed. Only the vendor can have it skipped.
+A customer can keep any code, and a term that is left out is unlimited. A column or a cell whose
+meaning is uncertain is therefore an error, and is never guessed. Only the vendor can skip it.
 """
 
 import json

@@ -78,7 +78,7 @@ from licraft.licensing.replacement_lists import (
 )
 from licraft.licensing.sale import Sale, reject_id_conflict, resolve_customer
 from licraft.licensing.sale_mix_ups import MixUpDetector
-from licraft.licensing.term_changes import find_wider_terms
+from licraft.licensing.term_changes import describe_return, find_wider_terms, outlasts
 from licraft.schema.license_proofs import DEFAULT_GRACE_DAYS
 from licraft.util.plurals import format_count
 
@@ -350,6 +350,9 @@ class SalesHistory:
                 wider.pop("starts", None)  # It also stands in for the code that was renewed.
             if changes := [change for term, change in wider.items() if term not in intended]:
                 yield describe_wider_terms(old, changes)
+        longer = self.list_current_periods(each for each in earlier if outlasts(each.code, code))
+        returning = {each.sale: None for each in longer if each.first_day > _expiry_date(sale)}
+        yield from (describe_return(code, each.code) for each in returning)
         if unnamed := self._list_unnamed_codes(sale):  # Releases before 2.0 signed such codes.
             yield describe_unnamed_codes(unnamed)
 

@@ -1,6 +1,6 @@
 """Finds the terms in which a license code grants more than the codes that it replaces.
 
-A code cannot be revoked, so vendors should see every widened term before they send it.
+A customer can keep any code, so vendors should see every widened term before they send it.
 """
 
 import math
@@ -27,6 +27,20 @@ def find_wider_terms(new: LicenseCode, old: Sequence[LicenseCode], today: date) 
     for term, change in _compare_codes(new, old, today):
         found.setdefault(term, []).append(change)
     return {term: "; ".join(dict.fromkeys(changes)) for term, changes in found.items()}
+
+
+def describe_return(new: LicenseCode, old: LicenseCode) -> str:
+    """Return the warning that a replaced code outlasts its replacement."""
+    until = f"until {old.expires}" if old.expires else "with no expiry"
+    return (
+        f"{old.id} becomes valid again after {new.expires}, {until}: to end a sale, use "
+        "`licraft vendor cancel`"
+    )
+
+
+def outlasts(old: LicenseCode, new: LicenseCode) -> bool:
+    """Return whether a replaced code is unexpired after the last day of its replacement."""
+    return (old.expires or date.max) > (new.expires or date.max)
 
 
 def _compare_codes(

@@ -88,6 +88,21 @@ static void find_replaced(struct license_search *search, const char *feature, do
             replace_listed(search, feature, found, found);
 }
 
+/* Return whether a code is a cancellation for this machine, or one of those makes it void. */
+static int is_canceled_code(const struct license_search *search, const struct finding *found) {
+    const double cancellation_expires = 10957; /* 2000-01-01 */
+    char id[ID_SIZE], day[16];
+    for (const struct finding *each = search->findings; each; each = each->next) {
+        if (!each->is_own || each->last_day != cancellation_expires) continue;
+        const char *options = code_field(each, "options");
+        if (!json_string(json_member(options, "cancels"), id, sizeof id)) continue;
+        int has_day = json_string(json_member(options, "last_day"), day, sizeof day) != 0;
+        int outlasts = !has_day || (double)parse_date(day) < found->last_day;
+        if (each == found || (outlasts && !strcmp(id, found->id))) return 1;
+    }
+    return 0;
+}
+
 /* Check whether a code permits the request on `day`. Returns a cause and sets `why`. */
 static enum cause check_local_terms(const struct license_search *search,
                                     const struct finding *found, long count, double day,
@@ -96,6 +111,8 @@ static enum cause check_local_terms(const struct license_search *search,
     double most = json_number(code_field(found, "count"), FOREVER_S);
     if (found->replacement)
         return set_error(why, REPLACED, "is replaced by %s", found->replacement->id);
+    if (is_canceled_code(search, found))
+        return set_error(why, CANCELED_CODE, "was canceled by the vendor");
     if (code_day(found, "expires", text, day) < day - TOLERANCE_DAYS)
         return code_field(found, "refusal")
                    ? set_error(why, CANCELED_CODE, "was canceled by the vendor")

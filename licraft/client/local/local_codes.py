@@ -34,6 +34,7 @@ _KNOWN_FIELDS = frozenset(
         *("grace_days", "machine", "trial_days"),
     )
 )
+_CANCELLATION_EXPIRES = date(2000, 1, 1)
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _MAX_TIME_S = 253_402_214_400
 """The last day that `datetime` can represent."""
@@ -66,6 +67,13 @@ class LocalTerms(LicenseTerms):
     def replaces(self) -> list[str]:
         """The IDs of the codes that this code replaces."""
         return self.options.get("replaces", "").split()
+
+    def cancels(self, other: LocalTerms) -> bool:
+        """Return whether this cancels `other` (`licensing.cancellations`), which may be itself."""
+        if self.expires != _CANCELLATION_EXPIRES or "cancels" not in self.options:
+            return False
+        outlasts = self.options.get("last_day", "") < str(other.expires or date.max)
+        return other is self or (self.options["cancels"] == other.id and outlasts)
 
     @property
     def ends_s(self) -> int:
@@ -187,6 +195,7 @@ class LicenseSearch:
         self._now: ClockReading = trial_clock.read_clocks()
         self.today = to_utc(self._now.wall_s).date()
         self._codes: list[_FoundCode] = []
+        self._cancellations: list[LocalTerms] = []
         self._file_problems: list[LicenseProblem] = []
         for source in sources:
             self._read_source(source)
@@ -226,7 +235,7 @@ class LicenseSearch:
         codes = {
             found_code.code.text: found_code.terms
             for found_code in self._codes
-            if found_code.terms.is_local
+            if found_code.terms.is_local and not found_code.terms.cancels(found_code.terms)
         }
         return [terms for text, terms in codes.items() if self._keys.find_signer(text)]
 
@@ -239,6 +248,7 @@ class LicenseSearch:
         for found in own:
             found.problem = self._check_clock(found)
         own = [found for found in own if found.problem is None]  # An expired code replaces nothing.
+        self._cancellations = [found.terms for found in own if found.terms.cancels(found.terms)]
         replaced = self._find_replaced(own, self.today)
         for found in own:
             if found in replaced:
@@ -291,6 +301,8 @@ class LicenseSearch:
     def _check_terms(self, found_code: _FoundCode, count: int, day: date) -> LicenseProblem | None:
         """Return why a code does not permit the request on `day`, or None if it does."""
         terms = found_code.terms
+        if any(each.cancels(terms) for each in self._cancellations):
+            return found_code.describe("canceled", "was canceled by the vendor")
         if violation := terms.find_violation(self._required, day):
             if violation == terms.refusal:
                 return found_code.describe("canceled", violation)

@@ -106,7 +106,9 @@ class Acme(Customer):
 
     async def is_licensed(self):
         response = await self.take("bob")
-        assert not isinstance(response, Problem) or response.code == "not_licensed", response
+        # A site never gets a cancellation, and forgets a product that its parent no longer has.
+        denials = {"not_licensed"} | ({"unknown_feature"} if self.home is not self.pool else set())
+        assert not isinstance(response, Problem) or response.code in denials, response
         return not isinstance(response, Problem)
 
     async def pass_days(self, days):

@@ -105,6 +105,16 @@ def test_a_cancellation_also_names_a_replaced_code_that_the_register_does_not_ha
     assert (cancellation.cancels, cancellation.replaces) == ("b", ("a",))
 
 
+def test_a_shorter_replacement_warns_that_the_old_code_returns(monkeypatch):
+    old = sell().stdout
+    shorter = f"{SELL} --count 1 --expires {day(3)} --replaces"
+    warning = f"a becomes valid again after {day(3)}, until {day(20)}: to end a sale, use"
+    assert warning in run(f"{shorter} a").stderr
+    assert "valid again" not in run(f"{CANCEL} a --expires {day(5)} --yes").stderr
+    monkeypatch.delenv("LICRAFT_VENDOR_REGISTER")
+    assert warning in run(f"{shorter.replace('--customer Acme', '')} {old}").stderr
+
+
 def test_mistakes_change_nothing():
     sell()
     sell("b", f"--pool-key {KEY_B}")
