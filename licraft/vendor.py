@@ -62,6 +62,14 @@ A `Register` records each sale in a CSV file, and creates renewals and upgrades:
 >>> renewal = register.renew(key, "order-9", expires="365d")
 >>> renewal.customer, str(renewal.code.starts), renewal.code.replaces
 ('Acme', '2100-01-01', ('order-9',))
+
+It also moves a sale to another pool, and cancels one. Send the customer the codes that it returns:
+
+>>> moved = register.move_to_pool(key, pool_key[::-1], old="order-9")
+>>> [str(sale.code.expires) for sale in moved]
+['2099-12-31', '2100-12-31']
+>>> "order-9" in [sale.code.cancels for sale in register.cancel(key, "order-9")]
+True
 """
 
 import warnings
