@@ -140,14 +140,15 @@ def _plan_local_files(customer: str, codes: Sequence[LicenseCode]) -> Iterator[C
 def _plan_pool_files(
     customer: str, codes: Sequence[LicenseCode], today: date
 ) -> Iterator[CustomerFile]:
+    # A pool that the customer has left must not change the name of the current pool's file.
     sold = [code for code in codes if not code.cancels]
-    groups = _group_by_pool(sold) if sold else {}
+    groups = _group_by_pool(sold or codes)
     # A code without a pool key may be in use in any of several pools. Putting it in each pool's
     # file would multiply its seats, and a license file without it would remove them.
     is_certain = len(groups) == 1 or all(code.pool_key for code in sold)
-    for code in (each for each in codes if each.cancels):
+    for code in (each for each in codes if each.cancels and sold):
         sharing = [own for own in groups.values() if all(may_share_pool(code, c) for c in own)]
-        label = f"pool-{_hash_name(code.pool_key or '')}" if groups else "pool"
+        label = f"pool-{_hash_name(code.pool_key or '')}"
         for own in sharing or [groups.setdefault(label, [])]:
             own.append(code)
     for label, own in groups.items():
