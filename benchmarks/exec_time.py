@@ -12,18 +12,19 @@ The last column is then the ratio of this installation's CPU time to the other's
 Usage: python -m benchmarks.exec_time [--runs 30] [--other PYTHON] [--json FILE]
 """
 
-import os
-import resource
-import subprocess
 import sys
-import time
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 from statistics import median
-from urllib.parse import urlsplit
 
 from benchmarks.support.controls import compare, control_name, run_interleaved
+from benchmarks.support.process_times import (
+    BASELINE,
+    ProcessTime,
+    build_baseline_command,
+    time_process,
+)
 from benchmarks.support.reporting import make_argument_parser, report_results
 from benchmarks.support.systems import FEATURE, SEATS, PoolSetup, run_licraft_pool
 from licraft.offline.connection_file import format_connection
@@ -34,21 +35,12 @@ from licraft.client import Client
 with Client() as client, client.checkout({FEATURE!r}):
     pass
 """
-ONE_REQUEST = """
-import socket, ssl, sys
-ca, host, port = sys.argv[1:]
-context = ssl.create_default_context(cafile=ca)
-with context.wrap_socket(socket.create_connection((host, port)), server_hostname=host) as server:
-    server.sendall(f"GET /healthz HTTP/1.1\\r\\nhost: {host}:{port}\\r\\n\\r\\n".encode())
-    assert server.recv(65536).startswith(b"HTTP/1.1 200")
-"""
-_BASELINE = "Python, one HTTPS request"
 _TAB = {"_LICRAFT_COMPLETE": "bash_complete", "COMP_WORDS": "licraft ", "COMP_CWORD": "1"}
 
-type Trial = Callable[[], tuple[float, float]]
+type Trial = Callable[[], ProcessTime]
 
 
-def measure(runs: int, other: Path | None) -> dict[str, list[tuple[float, float]]]:
+def measure(runs: int, other: Path | None) -> dict[str, list[ProcessTime]]:
     """Return the wall time and CPU time of each run of each command, in milliseconds."""
     with (
         run_licraft_pool(1, {FEATURE: SEATS}) as pool,
@@ -65,12 +57,10 @@ def measure(runs: int, other: Path | None) -> dict[str, list[tuple[float, float]
             for name, trial in _create_trials(other, http, https, PYTHONPATH="").items():
                 trials |= dict.fromkeys((f"{name}, other", control_name(f"{name}, other")), trial)
         python = [sys.executable, "-I", "-c"]
-        url = urlsplit(connection.servers[0])
-        target = [str(secure.folder / "ca.crt"), str(url.hostname), str(url.port)]
-        for name in (_BASELINE, control_name(_BASELINE)):
-            trials[name] = partial(_time_ms, [*python, ONE_REQUEST, *target], {})
+        for name in (BASELINE, control_name(BASELINE)):
+            trials[name] = partial(time_process, build_baseline_command(secure), {})
         for code in ("import licraft.client", "import asyncio, h11, msgspec", "pass"):
-            trials[f"python -c {code!r}"] = partial(_time_ms, [*python, code], {})
+            trials[f"python -c {code!r}"] = partial(time_process, [*python, code], {})
         return {name: each[1:] for name, each in run_interleaved(trials, 1 + runs).items()}
 
 
@@ -83,25 +73,11 @@ def _create_trials(
     lines += ["status", f"free {FEATURE}"]
     commands = {f"licraft {line}": [licraft, *line.split()] for line in lines}
     commands["a program with a seat"] = [str(python), "-I", "-c", PROGRAM]
-    trials: dict[str, Trial] = {"licraft <Tab>": partial(_time_ms, [licraft], _TAB | variables)}
+    trials: dict[str, Trial] = {"licraft <Tab>": partial(time_process, [licraft], _TAB | variables)}
     for name, command in commands.items():
-        trials[f"{name}, HTTP"] = partial(_time_ms, command, http | variables)
-        trials[f"{name}, HTTPS"] = partial(_time_ms, command, https | variables)
+        trials[f"{name}, HTTP"] = partial(time_process, command, http | variables)
+        trials[f"{name}, HTTPS"] = partial(time_process, command, https | variables)
     return trials
-
-
-def _time_ms(command: list[str], variables: dict[str, str]) -> tuple[float, float]:
-    environ = {name: value for name, value in os.environ.items() if not name.startswith("LICRAFT_")}
-    began = time.perf_counter()
-    used = _children_cpu_s()
-    subprocess.run(command, env=environ | variables, check=True, capture_output=True)
-    return (time.perf_counter() - began) * 1e3, (_children_cpu_s() - used) * 1e3
-
-
-def _children_cpu_s() -> float:
-    """Return the total CPU seconds of all child processes that have exited."""
-    used = resource.getrusage(resource.RUSAGE_CHILDREN)
-    return used.ru_utime + used.ru_stime
 
 
 def main() -> None:
@@ -117,7 +93,7 @@ def main() -> None:
             name,
             f"{median(took for took, _ in runs):.0f}",
             f"{median(used_ms[name]):.0f}",
-            str(compare(used_ms, name, _BASELINE)),
+            str(compare(used_ms, name, BASELINE)),
             str(compare(used_ms, name, other)) if (other := f"{name}, other") in found else "",
         ]
         for name, runs in found.items()

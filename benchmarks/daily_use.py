@@ -1,0 +1,94 @@
+"""Benchmark the CPU time of everyday commands in a large pool, beside another release.
+
+Each installation runs its own server with HTTPS, and gets the same features, holders, rules and
+named users (`support/busy_pool.py`). Runs are interleaved and use cached bytecode. Ratios are to a
+Python program that makes one HTTPS request. Output goes to a pipe, unless the row says otherwise.
+
+--other names the Python of another installation of licraft. --scale 1 is a pool of the usual size.
+
+Usage: python -m benchmarks.daily_use [--runs 7] [--scale 10] [--other PYTHON] [--json FILE]
+"""
+
+import sys
+from collections.abc import Callable, Mapping
+from contextlib import ExitStack
+from functools import partial
+from itertools import count
+from pathlib import Path
+from statistics import median
+
+from benchmarks.support.busy_pool import LARGE, run_busy_pool
+from benchmarks.support.controls import compare, control_name, run_interleaved
+from benchmarks.support.process_times import BASELINE, build_baseline_command, time_process
+from benchmarks.support.reporting import make_argument_parser, report_results
+from benchmarks.support.systems import Cluster
+
+_OTHER = ", other"
+
+type Trial = Callable[[], float]
+
+
+def measure_commands(pools: Mapping[Path, Cluster], runs: int) -> dict[str, list[float]]:
+    """Return the CPU milliseconds of each run of each command, given each Python's pool."""
+    trials: dict[str, Trial] = {}
+    for suffix, (python, pool) in zip(("", _OTHER), pools.items(), strict=False):
+        trials |= {name + suffix: trial for name, trial in _create_trials(python, pool).items()}
+    baseline = build_baseline_command(next(iter(pools.values())))
+    for name in (BASELINE, control_name(BASELINE)):
+        trials[name] = lambda: time_process(baseline, {}).cpu_ms
+    return {name: each[1:] for name, each in run_interleaved(trials, 1 + runs).items()}
+
+
+def _create_trials(python: Path, pool: Cluster) -> dict[str, Trial]:
+    numbers = count()
+    directory = f"--dir {pool.folder}"
+    key = pool.folder.parent / "vendor" / "vendor.key"
+    variables = {
+        "LICRAFT_SERVERS": ",".join(pool.urls.values()),
+        "LICRAFT_TOKEN": pool.client_token,
+        "LICRAFT_CA": str(pool.ca),
+    }
+
+    def run(line: str, variables: Mapping[str, str], *, on_terminal: bool = False) -> float:
+        command = [str(python.with_name("licraft")), *line.format(n=next(numbers)).split()]
+        return time_process(command, variables, on_terminal=on_terminal).cpu_ms
+
+    return {
+        "holders, on a terminal": partial(run, "holders", variables, on_terminal=True),
+        "holders": partial(run, "holders", variables),
+        "server list": partial(run, "server list", variables),
+        "pool set": partial(run, f"pool set --contact desk{{n}} {directory}", {}),
+        "token users": partial(run, f"token users {directory}", {}),
+        "site add": partial(run, f"site add office{{n}} {directory}", {}),
+        "vendor code": partial(run, f"vendor code --key {key} --feature cad --count 5", {}),
+        "lmstat -a": partial(run, "lmstat -a", variables),
+    }
+
+
+def main() -> None:
+    """Run the benchmark, print the table, and write the JSON results."""
+    parser = make_argument_parser(__doc__)
+    parser.add_argument("--runs", type=int, default=7)
+    parser.add_argument("--scale", type=int, default=LARGE)
+    parser.add_argument("--other", type=Path, metavar="PYTHON")
+    options = parser.parse_args()
+    pythons = filter(None, (Path(sys.executable), options.other))
+    with ExitStack() as stack:
+        pools = {each: stack.enter_context(run_busy_pool(each, options.scale)) for each in pythons}
+        used_ms = measure_commands(pools, options.runs)
+    rows = [
+        [
+            name,
+            f"{median(used_ms[name]):.0f}",
+            str(compare(used_ms, name, BASELINE)),
+            str(compare(used_ms, name + _OTHER, BASELINE)) if name + _OTHER in used_ms else "",
+        ]
+        for name in used_ms
+        if not name.endswith(_OTHER)
+    ]
+    what = f"CPU milliseconds from start to exit, medians of {options.runs} interleaved runs:"
+    report_results(options, what, ["command", "CPU time", "ratio", "the other's"], rows, used_ms)
+
+
+if __name__ == "__main__":
+    main()
