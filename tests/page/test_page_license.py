@@ -9,7 +9,8 @@ from support.external.static_site import run_static_site
 from support.real.processes import ServerPool
 from support.runner.dates import today
 
-from licraft.licensing.codes import make_code
+from licraft.licensing.cancellations import make_cancellation
+from licraft.licensing.codes import make_code, read_code
 from licraft.licensing.keys import public_text
 from licraft.licensing.update_files import name_update_file, write_update_file
 from page.helpers import accessibility_problems, click_buttons
@@ -85,3 +86,22 @@ def test_a_license_is_fetched_listed_and_reduced_after_acceptance(open_ui, pool,
         expect(page.get_by_text("alpha").first).to_be_visible()
         text = page.locator("main").inner_text().lower().partition("server log")[0]
         assert [w for w in ("leader", "drain", "free pool", "threshold") if w in text] == []
+
+
+def test_a_cancellation_is_previewed_and_listed(open_ui, pool, web):
+    key = pool.get("alpha", "/v1/pool")["pool_key"]
+    code = make_code(pool.vendor, feature="cam", count=4, id="sold", pool_key=key)
+    assert pool.ask("alpha", "POST", "/v1/license/codes", {"code": code}).status == 200
+    cancellation = make_cancellation(pool.vendor, read_code(code, ()), today())
+    publish(pool, web).write_text(write_update_file(pool.vendor.public, key, [cancellation.code]))
+    page = open_ui("#/license")
+    click_buttons(page, "Check now")
+    click_buttons(page, "Accept the held update")
+    dialog = page.get_by_role("dialog")
+    for text in ("Cancellation of code sold for cam", "Removed: 4 seats of cam", "nor an old file"):
+        expect(dialog).to_contain_text(text)
+    expect(dialog).not_to_contain_text("You can roll")
+    dialog.get_by_role("button", name="Install").click()
+    row = page.locator(".codes tbody tr", has_text="cam")
+    expect(row).to_contain_text("Cancellation of code sold")
+    expect(row).not_to_contain_text("no expiration")

@@ -159,3 +159,14 @@ def test_a_register_is_listed_and_continued(folder, tmp_path):
     assert (renewal.customer, str(renewal.code.starts)) == ("Müller, Inc.", "2999-01-01")
     assert exports.describe_sales(register).keys() == {*recorded, "order-5"}
     assert register.path.read_bytes().startswith((folder / "register/sales.csv").read_bytes())
+
+
+def test_the_sales_of_a_release_can_be_moved_and_canceled(folder, tmp_path):
+    register = Register(shutil.copy(folder / "register/sales.csv", tmp_path))
+    key = load_private_key(folder / "register/vendor.key", exports.PASSPHRASE)
+    moved = register.move_to_pool(key, 43 * "n", old="order-1")
+    assert {(sale.code.version, sale.code.count) for sale in moved} == {("2028", 4), ("2027", 6)}
+    canceled = register.cancel(key, "order-3")
+    assert sorted(sale.code.cancels for sale in canceled) == ["order-2", "order-3"]
+    recorded = read_json(folder / "register/sales.json")
+    assert list(data.lost(recorded, exports.describe_sales(register))) == []
