@@ -53,4 +53,12 @@ def test_import_loads_no_server_client_or_cli_modules():
         "value_parsing",
     }
     schemas = {name.split(".")[2] for name in loaded if name.startswith("licraft.schema.")}
-    assert schemas == {"fields", "license_proofs", "license_updates", "licenses", "pool", "servers"}
+    assert schemas == {
+        "fields",
+        "license_proofs",
+        "license_updates",
+        "licenses",
+        "pool",
+        "refusal_list",
+        "servers",
+    }
