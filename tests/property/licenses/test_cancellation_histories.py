@@ -8,7 +8,7 @@ from datetime import timedelta
 
 from hypothesis import given
 from hypothesis import strategies as st
-from property.licenses.test_update_delivery import KEY, POOL_KEY, START, orders, place_order
+from property.licenses.random_orders import KEY, POOL_KEY, START, orders, place_order
 from support.virtual.vendor_site import CUSTOMER, PublishingVendor
 
 from licraft.core.licenses.license import NO_LICENSE, LicenseFile, compute_entitlements

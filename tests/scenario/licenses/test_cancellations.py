@@ -10,10 +10,9 @@ from inspect import isawaitable
 from itertools import count, product
 
 import pytest
-from scenario.licenses.test_license_updates import Customer
 from support.virtual.older_data import restart_upgraded, write_state_version
 from support.virtual.sites import back_up, restore
-from support.virtual.vendor_site import CUSTOMER, PublishingVendor
+from support.virtual.vendor_site import CUSTOMER, Customer, PublishingVendor
 
 from licraft.licensing.customer_files import plan_customer_files
 from licraft.licensing.keys import generate

@@ -5,7 +5,7 @@ from datetime import timedelta
 
 import pytest
 from support.virtual.scenario_helpers import must_checkout
-from support.virtual.vendor_site import PublishingVendor
+from support.virtual.vendor_site import INTERVAL_S, Customer, PublishingVendor
 
 from licraft.errors import LicenseError
 from licraft.licensing.codes import make_code, read_code
@@ -16,65 +16,6 @@ from licraft.schema.license_updates import AcceptRequest
 from licraft.schema.licenses import CodeRequest, RollbackRequest
 from licraft.server.license import updates
 from licraft.testing import InProcessPool
-
-INTERVAL_S = 20.0
-
-
-class Customer:
-    """A pool, its vendor, and the vendor's web server."""
-
-    def __init__(self, pool):
-        self.pool = pool
-        self.files = {}
-        self.requests = []
-
-    async def download(self, url):
-        self.requests.append(url)
-        if isinstance(found := self.files.get(url), Exception):
-            raise found
-        return found
-
-    @property
-    def server(self):
-        return self.pool.server(self.pool.running[-1])
-
-    @property
-    def today(self):
-        return self.server.state.pool_day
-
-    def seats(self, feature="cad"):
-        return self.server.state.table.features[feature].entitled
-
-    def installed(self):
-        return [code.id for code in self.server.state.license.codes]
-
-    def status(self):
-        (status,) = self.server.admin.views.pool_status().license_updates
-        return status
-
-    def alerts(self):
-        found = self.server.admin.health_checks.current_alerts()
-        return {alert.code: alert.text for alert in found if "update" in alert.code}
-
-    def start(self, name):
-        self.pool.start(name).license_manager.use_vendor_keys([self.vendor.public])
-
-    async def publish(self, file=None):
-        self.files[self.vendor.url] = self.vendor.write_file() if file is None else file
-        await self.pool.advance(1.1 * INTERVAL_S + 5)
-
-    async def refresh(self, *, accept=False):
-        handlers = self.server.admin.license_updates
-        fingerprint = self.vendor.public.fingerprint
-        result = await handlers.apply_file(fingerprint, self.files[self.vendor.url], accept)
-        await self.pool.advance(5)
-        return result
-
-    async def pass_days(self, days):
-        for clock in self.pool.clocks.values():
-            clock.set_wall(clock.wall() + days * 86400)
-        await self.pool.advance(5)
-        self.vendor.sales.today = self.today
 
 
 @pytest.fixture(autouse=True)

@@ -4,7 +4,7 @@ import json
 from pathlib import Path
 
 import pytest
-from unit.cli.licenses.test_vendor_routine import (
+from unit.cli.licenses.vendor_commands import (
     DELIVER,
     KEY_A,
     KEY_B,

@@ -7,53 +7,44 @@ import re
 import shlex
 import subprocess
 import sys
-from datetime import UTC, date, datetime, timedelta
+from datetime import date
 from pathlib import Path
 
 import pytest
 from click.testing import CliRunner
+from unit.cli.licenses.vendor_commands import (
+    DELIVER,
+    KEY_A,
+    KEY_B,
+    LAPTOP,
+    PC,
+    RENEW,
+    SELL,
+    THIRD,
+    UNBOUND,
+    codes_in,
+    day,
+    run,
+)
 
 from licraft.cli.main import cli
 from licraft.licensing import customer_files
 from licraft.offline.machine_id import format_machine_id
-from licraft.util.pasted_codes import find_codes
 from licraft.util.value_parsing import parse_end_date
 from licraft.vendor import Register, read_code, read_license_file, write_keys
 
-PC, LAPTOP, THIRD = (
-    format_machine_id([("system", n), ("disk", n)]) for n in (b"pc1", b"pc2", b"pc3")
-)
-KEY_A, KEY_B = 43 * "a", 43 * "b"
-SELL = "code --key vendor.key --customer Acme --feature cad"
-UNBOUND = f"{SELL} --any-pool"
-RENEW = "renew --key vendor.key"
-DELIVER = "deliver out --pub vendor.pub"
 HEAD = "id,customer,feature,count,expires\n"
 
 pytestmark = pytest.mark.usefixtures("key", "default_register")
-
-
-def run(words, stdin="", status=0):
-    done = CliRunner().invoke(cli, ["vendor", *shlex.split(words)], input=stdin)
-    assert done.exit_code == status, done.output
-    return done
 
 
 def sign(table, more="", status=0):
     return run(f"sign --key vendor.key --any-pool {more}", table, status)
 
 
-def codes_in(text):
-    return [read_code(code, ()) for code in find_codes(text)]
-
-
 def delivered_ids(words=DELIVER):
     files = json.loads(run(f"{words} --json").stdout)["files"]
     return [[code.id for code in codes_in(Path("out", f["file"]).read_text())] for f in files]
-
-
-def day(days):
-    return datetime.now(UTC).date() + timedelta(days)
 
 
 @pytest.mark.parametrize(
