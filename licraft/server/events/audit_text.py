@@ -5,7 +5,7 @@ from collections.abc import Callable
 
 from licraft.core.pool.audit import AuditRecord
 from licraft.schema.audit import AuditLine, AuditText, AuditValue, parse_audit_change
-from licraft.util.plurals import format_count
+from licraft.util.plurals import format_count, format_list
 
 _ACTIONS = {
     "install_license": "installed license file {sequence} with {codes}",
@@ -65,7 +65,7 @@ _SETTINGS = {
     "mail_to": "the email recipients",
     "backup_interval_s": "the backup interval",
 }
-_HIDDEN = ("sha256", "license", "codes", "policy", "role", "changing")
+_HIDDEN = ("sha256", "license", "codes", "policy", "role", "changing", "credential")
 """Digests, internal flags, and values that the action's description has already."""
 _LABELS = {"entitled": "licensed", "commuters": "offline or booked", "free": "in the free pool"}
 
@@ -104,13 +104,14 @@ def _describe_action(action: str, params: dict[str, str], unit_of: Callable[[str
         words["codes"] = format_count(int(params["codes"]), "code")
     if "settings" in params:
         names = filter(None, map(_SETTINGS.get, params["settings"].split(",")))
-        words["settings"] = ", ".join(names) or "the pool's settings"
+        words["settings"] = format_list([*names]) or "the pool's settings"
     key = next((key for name in params if (key := f"{action} {name}") in _ACTIONS), action)
     return _ACTIONS[key].format_map(words)
 
 
 def _describe_values(values: list[AuditValue]) -> str:
-    return "; ".join(_describe_value(v) for v in values if v.value and v.name not in _HIDDEN)
+    shown = (each for each in values if each.value.strip(":()") and each.name not in _HIDDEN)
+    return "; ".join(map(_describe_value, shown))
 
 
 def _describe_value(stored: AuditValue) -> str:
