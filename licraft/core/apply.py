@@ -42,7 +42,13 @@ def apply(state: PoolState, index: int, entry: LogEntry) -> AppliedEntry:
         server.requests = entry.serial
         server.results = outcomes
     return AppliedEntry(
-        index, entry.server, entry.incarnation, entry.serial, outcomes, tuple(events)
+        index,
+        entry.server,
+        entry.incarnation,
+        entry.serial,
+        outcomes,
+        tuple(events),
+        entry.commands,
     )
 
 

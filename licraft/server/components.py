@@ -232,6 +232,7 @@ class ClientComponents:
         self.place_backfill = PlaceBackfill(context, grants.ledger, code_selector)
         # A checkout that a cached claim covers needs its own quota claim before it moves.
         grants.before_handover = quota_claimer.claim_before_handover
+        grants.on_changes_popped = quota_claimer.scan_triggers.on_ledger_changed
         seats.mover.may_move = quota_claimer.can_compute_claims
         seats.mover.before_adoption = quota_claimer.claim_before_adoption
         self.seat_modes = seat_modes = SeatModes(

@@ -275,6 +275,7 @@ class LicenseServer:
             ),
             change_events.on_entry_applied,
             self.admin.failovers.on_entry_applied,
+            self.clients.quota_claimer.scan_triggers.on_entry_applied,
             scheduler.on_entry_applied,
             leader.resume_borrows,
             lambda _: context.recheck_wait_conditions(),

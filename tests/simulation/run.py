@@ -18,6 +18,7 @@ from unittest.mock import patch
 
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from support.virtual.failover_helpers import heartbeats_not_forwarded
+from support.virtual.full_scans import compared_with_full_scans
 
 from licraft.core.codec import decode_entry
 from licraft.errors import InvariantBroken
@@ -286,6 +287,7 @@ def simulated_process(chosen: Plan, trace: Trace) -> Iterator[None]:
     try:
         # File paths must be the same in every run, because servers send some to their peers.
         with scratch() as folder, chdir(folder), seeded(chosen.seed), ExitStack() as release:
+            release.enter_context(compared_with_full_scans())
             if not chosen.forwards:
                 release.enter_context(heartbeats_not_forwarded())
             if chosen.shares:

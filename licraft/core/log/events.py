@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from licraft.core.client_identity import ClientIdentity
 from licraft.core.command_outcomes import CommandOutcome
 from licraft.core.log.commands import (
+    Command,
     FenceCheckout,
     FormPool,
     OfferSeats,
@@ -242,3 +243,4 @@ class AppliedEntry:
     serial: int
     outcomes: tuple[CommandOutcome, ...]
     events: tuple[Event, ...]
+    commands: tuple[Command, ...]

@@ -116,6 +116,10 @@ class GrantManager:
         self.return_to_booking: Callable[[LedgerCheckout], None] = unset_hook
         # Called before a checkout is proposed to leave this server (see `QuotaClaimer`).
         self.before_handover: Callable[[str], None] = unset_hook
+        # Called with the ledger changes before they are cleared (see `ScanTriggers`).
+        self.on_changes_popped: Callable[[list[dict[str, LedgerCheckout | None]]], None] = (
+            lambda _: None
+        )
         # Called when a checkout whose id is in `watched` is revoked, and when it leaves the ledger
         # (see `SharerRosters`).
         self.on_revoke: Callable[[str], None] = lambda _: None
@@ -459,9 +463,14 @@ class GrantManager:
         if checkout is None and id in self.watched:
             self.on_end(id)
 
+    def list_ledger_changes(self) -> list[dict[str, LedgerCheckout | None]]:
+        """Return the ledger changes that have not been popped yet, in batches, oldest first."""
+        return [*self._older_changes, self.changed]
+
     def pop_ledger_changes(self) -> list[dict[str, LedgerCheckout | None]]:
         """Return and clear the ledger changes since the last call, in batches, oldest first."""
-        changes = [*self._older_changes, self.changed]
+        changes = self.list_ledger_changes()
+        self.on_changes_popped(changes)
         self.changed = {}
         self._older_changes = []
         return changes

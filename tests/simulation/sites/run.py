@@ -7,6 +7,8 @@ from contextlib import ExitStack, chdir, contextmanager
 from functools import lru_cache
 from unittest.mock import patch
 
+from support.virtual.full_scans import compared_with_full_scans
+
 from licraft.core.codec import decode_entry
 from licraft.core.site_records import timeouts
 from licraft.server.sites.parent import identity
@@ -48,6 +50,7 @@ def run_plan(plan: Plan, trace: Trace | None = None) -> Counter[str]:
             scratch() as directory,
             chdir(directory),
             seeded(plan.seed),
+            compared_with_full_scans(),
             _allow_for_ticks(plan.timing.tick_s),
             patch("licraft.server.consensus.replicated_state.decode_entry", decode_once),
             patch("simulation.sites.checker.decode_entry", decode_once),

@@ -53,16 +53,13 @@ from licraft.server.checkout.model.grant_plan import Takeover
 from licraft.server.checkout.model.responses import ResponseBuilder
 from licraft.server.checkout.model.seat_request import SeatRequest
 from licraft.server.checkout.quotas.claim_cache import ClaimCache, is_cached_claim_id
-from licraft.server.checkout.quotas.missing_claims import (
-    SCAN_BATCH_SIZE,
-    MissingClaim,
-    MissingClaimFinder,
-)
+from licraft.server.checkout.quotas.missing_claims import MissingClaim, MissingClaimFinder
 from licraft.server.checkout.quotas.product_quotas import (
     find_product_demand,
     satisfies_product_demand,
 )
 from licraft.server.checkout.quotas.quota_denials import QuotaDenials
+from licraft.server.checkout.quotas.scan_triggers import SCAN_BATCH_SIZE, ScanTriggers
 from licraft.server.consensus.background_tasks import IntervalTimer
 from licraft.server.consensus.proposer import wait_for_outcome
 from licraft.server.context import ServerContext
@@ -111,8 +108,15 @@ class QuotaClaimer:
         """
         self._unsent_releases: list[str] = []
         self.claim_cache = ClaimCache(context, grants, policy_evaluator, self._has_checkout)
+        self.scan_triggers = ScanTriggers()
         self.missing_claims = MissingClaimFinder(
-            context, grants, policy_evaluator, code_selector, license_manager, self.claim_cache
+            context,
+            grants,
+            policy_evaluator,
+            code_selector,
+            license_manager,
+            self.claim_cache,
+            self.scan_triggers.missing,
         )
         self._is_ledger_counted = False
         """Whether every checkout from before the cached claims were last reset has its own claim.
@@ -120,6 +124,7 @@ class QuotaClaimer:
         """
         self._rescan_timer = IntervalTimer(_RESCAN_INTERVAL_S)
         self._is_backfill_scan_finished = False
+        self._is_full_scan = True
         self._is_scan_partial = False
         """Whether the backfill scan has run during a recovery, so that it may miss checkouts."""
         self._pending_own_claims: asyncio.Future[CommandOutcome] | None = None
@@ -549,8 +554,14 @@ class QuotaClaimer:
         if self._policy_evaluator.loading is not None:
             return  # The previous policy used different quota counters.
         quotas = self._state.quotas
+        triggers = self.scan_triggers
+        triggers.on_ledger_changed(self._grants.list_ledger_changes())
+        licenses = self._license_manager  # A new day and a snapshot also replace its terms.
+        generation = self._policy_evaluator.cache_generation
+        triggers.compare_inputs((generation, licenses.terms, licenses.vendor_keys))
         if self.claim_cache.reset_if_outdated():
             self._is_ledger_counted = False
+            triggers.add(None)
             self._restart_backfill_scan()
         self._return_closed_claims()
         if quotas.groups:
@@ -587,9 +598,13 @@ class QuotaClaimer:
             if not (self._is_ledger_counted or self._is_scan_partial):
                 self._is_ledger_counted = True
                 self.release_stale_claims(list(filter(is_cached_claim_id, quotas.claims)))
-            if is_noted and not self._rescan_timer.start_if_due(self._context.now()):
+            is_due = not is_noted or self._rescan_timer.start_if_due(self._context.now())
+            # A full scan of several batches takes a while to reach the last, so it starts at once.
+            is_urgent = self.scan_triggers.missing.has_all and not self._is_full_scan
+            size = len(self._grants.ledger) + len(self._state.pool_held)
+            if not (is_due or (is_urgent and size >= SCAN_BATCH_SIZE)):
                 return
-            self._restart_backfill_scan()
+            self._restart_backfill_scan(is_full=not (is_noted and self._is_ledger_counted))
         found: list[MissingClaim] = []
         looked_at = 0
         complete = True
@@ -608,8 +623,11 @@ class QuotaClaimer:
             command = self.missing_claims.build_command(found, complete=is_first)
             self._pending_backfill = self._submit(command)
 
-    def _restart_backfill_scan(self) -> None:
-        self._backfill_scan = self.missing_claims.iter_batches()
+    def _restart_backfill_scan(self, *, is_full: bool = True) -> None:
+        backlog = self.scan_triggers.missing.take()
+        only = None if is_full else backlog
+        self._is_full_scan = only is None
+        self._backfill_scan = self.missing_claims.iter_batches(only)
         self._is_backfill_scan_finished = False
         self._is_scan_partial = self._grants.is_recovering
 
@@ -618,16 +636,20 @@ class QuotaClaimer:
         if _is_command_in_flight(self._pending_release):
             return
         some = list(islice(self._stale_claim_scan, SCAN_BATCH_SIZE))
-        if not some:
-            self._stale_claim_scan = iter(list(self._state.quotas.claims))
         name = self._context.name
         claims = self._state.quotas.claims
+        backlog = self.scan_triggers.stale
+        if not some:
+            only = backlog.take()
+            self._stale_claim_scan = iter(list(claims if only is None else only))
         pool_held = self._state.pool_held  # The state machine ends the claims of leased seats.
         some = [id for id in some if not (id in pool_held and id.startswith(SITE_ID_PREFIX))]
         own = [id for id in some if name in claims.get(id, _NO_CLAIM).servers]
         cached = self.claim_cache.by_id
         find = self._grants.ledger.get
-        self.release_stale_claims([id for id in own if id not in cached and find(id) is None])
+        unused = [id for id in own if find(id) is None]
+        backlog.add(unused)  # Whatever protects one of them now ends without a trigger.
+        self.release_stale_claims([id for id in unused if id not in cached])
         for id in [id for id in some if claims.get(id, _NO_CLAIM).product is not None]:
             self._grants.update_leveled_units(id)  # A snapshot or a restart brings no events.
 
