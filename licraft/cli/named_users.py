@@ -366,8 +366,7 @@ def _show_progress(done: int, total: int) -> Iterator[None]:
 
 def _describe_change(change: NamedUserChange) -> str:
     if change.status == "removed":
-        when = f"becomes free at {change.free_at}" if change.free_at else "is free"
-        return f"removed {change.user} from {change.feature}: the place {when}"
+        return change.message or f"Removed {change.user}."  # A server of 1.2 sends no message.
     suspended = ", but is suspended" if change.status == "suspended" else ""
     return (
         f"{change.user} is a named user of {change.feature}{suspended}: {change.assigned} of "

@@ -311,7 +311,7 @@ def write_off(pool_options: PoolOptions, id: str, yes: bool) -> None:
         risk = "the machine can still use the seats, so usage could exceed the license"
         preview = fetch_preview(client, "write-off", id, yes)
         confirm_losses([] if yes else [preview], risk)
-        result = make_change(client, "write-off", id, preview, client.write_off)
+        result = make_change(client, "write-off", id, preview.etag, client.write_off)
     pool_options.print_result({"written_off": id}, result)
 
 

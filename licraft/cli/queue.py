@@ -61,7 +61,7 @@ def queue(pool_options: PoolOptions, feature: str | None, first: str | None) -> 
     with pool_options.create_client() as client:
         if first is not None:
             preview = fetch_preview(client, "move-to-front", first)
-            result = make_change(client, "move-to-front", first, preview, client.serve_first)
+            result = make_change(client, "move-to-front", first, preview.etag, client.serve_first)
             for line in preview.lines:
                 print_message(line)
             pool_options.print_result({"first": first}, result)

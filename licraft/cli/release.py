@@ -179,9 +179,9 @@ def _select_checkouts(
 
 def _release_checkout(client: Client, id: str, preview: ChangePreview) -> str:
     try:
-        return make_change(client, "release", id, preview, client.release_seat)
+        return make_change(client, "release", id, preview.etag, client.release_seat)
     except Denied as error:
-        if "not_found" not in (error.code, error.cause):
+        if error.code != "not_found":
             raise
         return f"The checkout {id} had already ended."
 

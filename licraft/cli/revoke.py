@@ -16,11 +16,10 @@ from licraft.cli.common.parameters.options import PoolOptions, with_pool_options
 from licraft.cli.common.previews import NO_PREVIEW, confirm_losses, fetch_preview, make_change
 from licraft.cli.common.terminal.confirmation import yes_option
 from licraft.cli.common.terminal.errors import DENIED, OK
-from licraft.cli.common.terminal.output import print_message
+from licraft.cli.common.terminal.output import print_json, print_message, sanitize_for_terminal
 from licraft.errors import ClientError, Denied, NotAuthorized
 from licraft.schema.holder_names import name_holders
 from licraft.util.exit_statuses import UNAVAILABLE
-from licraft.util.plurals import format_count
 from licraft.util.user_host_matching import is_same_host, matches_user
 
 if TYPE_CHECKING:
@@ -84,22 +83,22 @@ def revoke(
         raise click.UsageError("give either a checkout ID, or --host or --user")
     if features and id is not None:
         raise click.UsageError("--feature needs --host or --user instead of a checkout ID")
-    whose = " on ".join(" or ".join(names) for names in (users, hosts) if names)
-    whose = f"{' or '.join(features)} by {whose}" if features else whose
     filters = combine_filters(hosts, users, features)
     with pool_options.create_client() as client:
         if id is not None:
             preview = fetch_preview(client, "revoke", id, yes)
             confirm_losses([preview] if preview.warning and not yes else [])
-            result = make_change(client, "revoke", id, preview, client.remove)
+            result = make_change(client, "revoke", id, preview.etag, client.remove)
             pool_options.print_result({"removed": id}, result)
             return OK
         etags = None if yes else _confirm_selection(client, filters)
         revoked: dict[str, AuthorizationView] = {}
+        results: list[str] = []
         failed_sites = set[str]()
         try:
             listing = least_complete(
-                _revoke_matching(client, each, etags, revoked, failed_sites) for each in filters
+                _revoke_matching(client, each, etags, revoked, results, failed_sites)
+                for each in filters
             )
         except ClientError:
             if revoked:
@@ -107,16 +106,13 @@ def revoke(
             raise
     warn_if_incomplete(listing)
     _note_unmatched_names(hosts, users, revoked.values())
-    ids = list(revoked)
-    pool_options.print_result(
-        {"removed": ids},
-        format_count(
-            len(ids), f"checkout of {whose} is revoked", f"checkouts of {whose} are revoked"
-        ),
-    )
+    if pool_options.as_json:
+        print_json({"removed": list(revoked)})
+    elif results:
+        click.echo("\n".join(results))
     if failed_sites or listing.unreached:
         return UNAVAILABLE
-    return OK if ids else DENIED
+    return OK if revoked else DENIED
 
 
 def _confirm_selection(client: Client, filters: list[CheckoutFilter]) -> dict[str, str] | None:
@@ -133,6 +129,7 @@ def _revoke_matching(
     checkout_filter: CheckoutFilter,
     etags: dict[str, str] | None,
     revoked: dict[str, AuthorizationView],
+    results: list[str],
     failed_sites: set[str],
 ) -> AuthorizationList:
     """Revoke the selected checkouts and add them to `revoked`. Return the last list fetched."""
@@ -142,9 +139,9 @@ def _revoke_matching(
         for each in listing.authorizations:
             if each.id in revoked or (etags is not None and each.id not in etags):
                 continue
-            with client.unless_changed(etags[each.id] if etags else ""):
-                if _try_revoke(client, each, failed_sites):
-                    revoked[each.id] = each
+            if result := _try_revoke(client, each, etags[each.id] if etags else "*", failed_sites):
+                revoked[each.id] = each
+                results.append(result)
         if not listing.truncated or len(revoked) == before:
             return listing
 
@@ -158,23 +155,25 @@ def _note_unmatched_names(
     for name in unmatched:
         if "," in name or ";" in name:
             print_message(f"{name} is taken as one name: repeat the option for each name")
-        elif revoked:
+        else:
             print_message(f"no checkout of {name} was revoked")
 
 
-def _try_revoke(client: Client, checkout: AuthorizationView, failed_sites: set[str]) -> bool:
-    """Return whether a checkout has ended. A site that fails is skipped from then on."""
+def _try_revoke(
+    client: Client, checkout: AuthorizationView, etag: str, failed_sites: set[str]
+) -> str:
+    """Return how a checkout has ended, or "" if its site fails, which is skipped from then on."""
     if checkout.site in failed_sites:
-        return False
+        return ""
     try:
-        client.remove(checkout.id)
+        return make_change(client, "revoke", checkout.id, etag, client.remove)
     except ClientError as error:
         if isinstance(error, Denied) and error.code == "not_found":
-            return True  # The holder has just checked it in.
-        is_conflict = isinstance(error, Denied) and error.code == "precondition_failed"
+            return sanitize_for_terminal(f"The checkout {checkout.id} had already ended.")
+        is_outdated = isinstance(error, Denied) and error.code == "precondition_failed"
+        is_conflict = is_outdated and not error.cause  # With a cause, the site did not respond.
         if not checkout.site or is_conflict or isinstance(error, NotAuthorized):
             raise
         print_message(str(error))
         failed_sites.add(checkout.site)
-        return False
-    return True
+        return ""

@@ -6,6 +6,9 @@ from typing import Annotated
 
 from msgspec import UNSET, Meta, Struct, UnsetType
 
+HIDDEN_TIME = "hidden"
+"""Replaces a time that the caller may not see. Null would mean that the place was never used."""
+
 
 class NamedUserCounts(Struct):
     """The places of a feature that is licensed to named users.
@@ -90,6 +93,8 @@ class NamedUserChange(Struct):
     """The places that are taken, including those of removed users until they are free."""
     index: int
     """The Raft log index of the change."""
+    message: str | UnsetType = UNSET
+    """What a removal did, in words that may change."""
 
 
 class UserListText(Struct, forbid_unknown_fields=True):

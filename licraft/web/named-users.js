@@ -11,6 +11,8 @@ import { Table } from "./table.js";
 import { readTextFile } from "./text-files.js";
 
 const FILTER_ABOVE = 10;
+/** The server sends this for a time that would reveal past use. */
+const HIDDEN = "hidden";
 
 const pathOf = (feature) => `v1/features/${encodeURIComponent(feature)}/named-users`;
 const assign = (feature, user) => apiRequest(pathOf(feature), { method: "POST", body: { user } });
@@ -53,14 +55,15 @@ export function NamedUsers({ seats: { feature, named_users: places } }) {
 }
 
 function statusText({ status, free_at: freeAt, in_use: inUse, first_used_at: firstUsedAt }) {
-  if (status === "removed") return `Removed, free at ${formatTime(freeAt)}`;
+  if (status === "removed") return freeAt === HIDDEN ? "Removed" : `Removed, free at ${formatTime(freeAt)}`;
   if (status === "suspended") return "Suspended: over the limit";
   if (inUse) return `Using ${formatCount(inUse, "seat")}`;
   if (!firstUsedAt) return "Never used";
   return inUse === null ? "Use unknown" : "Not in use";
 }
 
-const isWaiting = ({ reassignable_at: time }) => Date.parse(time) > now();
+const formatVisibleTime = (time) => (time === HIDDEN ? "Time hidden" : formatTime(time));
+const isWaiting = ({ reassignable_at: time }) => time === HIDDEN || Date.parse(time) > now();
 
 function columns(feature) {
   const actions = (row) =>
@@ -79,13 +82,13 @@ function columns(feature) {
       title: "Assigned",
       kind: "wide",
       value: (row) => row.assigned_at,
-      cell: (row) => `${formatTime(row.assigned_at)}, ${row.assigned_by === "first_use" ? "at first use" : "by an administrator"}`,
+      cell: (row) => `${formatVisibleTime(row.assigned_at)}, ${row.assigned_by === "first_use" ? "at first use" : "by an administrator"}`,
     },
     {
       title: "Reassignable",
       kind: "wide",
       value: (row) => row.free_at ?? row.reassignable_at ?? "",
-      cell: (row) => (row.free_at || isWaiting(row) ? formatTime(row.free_at ?? row.reassignable_at) : "Now"),
+      cell: (row) => (row.free_at || isWaiting(row) ? formatVisibleTime(row.free_at ?? row.reassignable_at) : "Now"),
     },
     canSupport() && { title: "Actions", kind: "number does", cell: actions },
   ].filter(Boolean);

@@ -3,14 +3,23 @@
 The user is named in the body, because a client may have claimed a name that cannot be in a path.
 """
 
+from collections.abc import Mapping
 from typing import Any
 
 from licraft.api.access import AccessLevel
 from licraft.api.route_declaration import IF_MATCH, Route, RouteWithBody
-from licraft.api.routes.common import FEATURE, INDEX, NOT_COMMITTED, wrap_with_log_index_wait
+from licraft.api.routes.common import (
+    FEATURE,
+    INDEX,
+    NOT_COMMITTED,
+    get_caller,
+    wrap_with_log_index_wait,
+)
 from licraft.core.command_outcomes import DenialCode
 from licraft.errors import TextError
+from licraft.schema.administrators import HELPDESK
 from licraft.schema.named_users import (
+    HIDDEN_TIME,
     NamedUserChange,
     NamedUserRequest,
     NamedUsersView,
@@ -18,7 +27,23 @@ from licraft.schema.named_users import (
     UserListText,
 )
 from licraft.schema.problems import Problem
+from licraft.server.license_server import LicenseServer
 from licraft.util.user_lists import parse_typed_users
+
+
+async def _list_users(server: LicenseServer, given: Mapping[str, str]) -> NamedUsersView | Problem:
+    """List named users. Callers who may not see past use get no time that reveals a first use."""
+    caller = get_caller()
+    view = await server.admin.named_users.list_users(given["name"])
+    if isinstance(view, Problem) or caller.sees_history:
+        return view
+    for user in filter(lambda each: each.first_used_at, view.users):
+        user.first_used_at = user.reassignable_at = HIDDEN_TIME
+        if user.assigned_by == "first_use":
+            user.assigned_at = HIDDEN_TIME
+        if user.free_at and caller.role != HELPDESK:  # It has to know when it can reassign a place.
+            user.free_at = HIDDEN_TIME
+    return view
 
 
 def _parse_users(text: str) -> UserList | Problem:
@@ -35,9 +60,8 @@ ROUTES: tuple[Route, ...] = (
         path="/v1/features/{name}/named-users",
         access=AccessLevel.ANY,
         summary="List the named users of a feature",
-        handler=wrap_with_log_index_wait(
-            lambda server, parameters: server.admin.named_users.list_users(parameters["name"])
-        ),
+        details="Without the role `reads`, times that reveal a first use are the text `hidden`.",
+        handler=wrap_with_log_index_wait(_list_users),
         responses={200: NamedUsersView},
         problems={404: (DenialCode.UNKNOWN_FEATURE,), 503: (DenialCode.NO_QUORUM,)},
         parameters=(FEATURE, INDEX),

@@ -36,17 +36,23 @@ def fetch_preview(
 
 
 def make_change(
-    client: Client, action: str, id: str, preview: ChangePreview, direct: Callable[[str], object]
+    client: Client, action: str, id: str, etag: str, direct: Callable[[str], object]
 ) -> str:
-    """Make a change as previewed, and return what the server says it did.
+    """Make a change as the preview with `etag` showed it, and return what the server says it did.
 
-    Without a usable preview, call `direct` with `id`. Its endpoint reports only errors.
+    Otherwise, call `direct` with `id`: if there is no usable preview, if the request reaches a
+    server of 1.2, or if the subject was not found, as when a checkout is moving between servers.
+    Its endpoint does not describe the result, which may still be pending.
     """
-    if not preview.etag:
+    with client.unless_changed(etag):
+        try:
+            if etag:
+                return sanitize_for_terminal(client.make_change(action, id))
+        except Denied as error:
+            if "not_found" not in (error.code, error.cause):
+                raise
         direct(id)
-        return "Done."
-    with client.unless_changed(preview.etag):
-        return sanitize_for_terminal(client.make_change(action, id))
+    return sanitize_for_terminal(f"The server accepted the change to {id}.")
 
 
 def confirm_losses(previews: Collection[ChangePreview], risk: str = _SEATS_LOST) -> None:

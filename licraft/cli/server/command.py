@@ -23,7 +23,7 @@ from licraft.cli.common.parameters.options import (
     with_pool_options,
 )
 from licraft.cli.common.parameters.param_types import DurationParam
-from licraft.cli.common.previews import NO_PREVIEW, fetch_preview
+from licraft.cli.common.previews import fetch_preview, make_change
 from licraft.cli.common.terminal.confirmation import require_confirmation, yes_option
 from licraft.cli.common.terminal.errors import DENIED, CommandError
 from licraft.cli.common.terminal.output import print_json, print_message, sanitize_for_terminal
@@ -295,14 +295,19 @@ def drain(
     licraft server drain beta --timeout 120
     """
     with pool_options.create_client() as client:
-        preview = NO_PREVIEW if yes else fetch_preview(client, "drain", name)
-        if preview.warning:
+        preview = fetch_preview(client, "drain", name, yes)
+        if preview.warning and not yes:
             require_confirmation(preview.warning)
+        if not (wait or pool_options.as_json):
+            click.echo(make_change(client, "drain", name, preview.etag, client.drain_server))
+            return
         with client.unless_changed(preview.etag):
             answer = client.drain_server(name)
         if not wait:
-            pool_options.print_result(answer, f"{name} is {answer.state}")
+            print_json(answer)
             return
+        for line in () if pool_options.as_json else preview.lines:
+            print_message(line)
         end = _wait_for_server_change(
             client,
             answer,

@@ -148,7 +148,8 @@ def test_drain_keeps_waiting_while_no_server_is_available(pool):
 
 
 def test_drain_with_no_wait_and_with_json(pool):
-    assert licraft_server("drain", "beta", "--no-wait").stdout == "beta is draining\n"
+    accepted = licraft_server("drain", "beta", "--no-wait").stdout
+    assert accepted == "The server accepted the change to beta.\n"  # It has no previews.
     assert pool.members[0].calls("/v1/pool") == []
     pool.members[0].plan("/v1/pool", view(2), view(0))
     result = licraft_server("drain", "beta", "--json")

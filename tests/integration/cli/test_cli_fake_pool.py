@@ -291,7 +291,34 @@ def test_revoke_by_user(pool):
     removed = json.loads(licraft("revoke", "--user", "ann", "--json", "--yes").stdout)["removed"]
     assert removed == ["id-1", "id-3"]
     both = licraft("revoke", "--user", "ann", "--host", "ws2", "--yes")
-    assert both.stdout == "1 checkout of ann on ws2 is revoked\n"
+    assert both.stdout == "The server accepted the change to id-3.\n"
+    alpha.always["/v1/changes/revoke"] = Reply(200, {"message": "Revoked it."})
+    assert licraft("revoke", "--user", "ann", "--yes").stdout == "Revoked it.\n" * 2
+
+
+def test_a_change_that_reaches_an_older_server_after_its_preview_is_still_made(pool):
+    alpha = pool.members[0]
+    alpha.plan("/v1/changes/revoke", Reply(200, {"title": "?", "etag": '"1"'}))
+    alpha.always[f"{GRANT}/id-1"] = Reply(204)
+    assert licraft("revoke", "id-1").exit_code == 0
+    assert [each["_method"] for each in alpha.calls(f"{GRANT}/id-1")] == ["DELETE"]
+
+
+@pytest.mark.parametrize(
+    ("command", "path", "detail"),
+    [
+        ("pool set --desktops seats", "/v1/pool", "Object contains unknown field `client_names`"),
+        (
+            "admin add hank --role helpdesk",
+            "/v1/administrators",
+            "Expected `str` matching regex '^(reads|administers)$(?!\\n)'",
+        ),
+    ],
+)
+def test_a_setting_that_an_older_server_rejects_asks_for_its_upgrade(pool, command, path, detail):
+    rejection = {"status": 400, "code": "invalid_request", "detail": detail}
+    pool.members[0].always[path] = Reply(400, rejection)
+    assert "the server runs an older release" in licraft(*command.split()).stderr
 
 
 def test_the_license_is_shown(pool):

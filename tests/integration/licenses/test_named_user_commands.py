@@ -37,3 +37,21 @@ def test_an_administrator_fills_the_places_and_a_client_only_sees_them(pool):
     listed = pool.licraft("named-users", "list", "--json", token=pool.client)
     (cad,) = json.loads(listed.stdout)["features"]
     assert [each["user"] for each in cad["users"]] == ["ann"]
+
+
+def test_only_those_who_may_see_past_use_see_when_a_user_first_worked(pool):
+    def list_times(token):
+        users = pool.ask("alpha", "GET", "/v1/features/cad/named-users", token=token)["users"]
+        fields = "assigned_at", "first_used_at", "reassignable_at", "free_at"
+        return [users[-1][name] != "hidden" for name in fields]
+
+    pool.checkin("alpha", pool.grant("alpha", "cad", client={"user": "dora"})["token"])
+    removed = pool.licraft("named-users", "remove", "cad", "dora", "--yes", at="alpha").stdout
+    assert removed.startswith("Removed dora from cad. The place becomes free at 20")
+    tokens = {
+        role: pool.ask("alpha", "POST", "/v1/administrators", {"name": role, "role": role})["token"]
+        for role in ("reads", "helpdesk")
+    }
+    assert list_times(pool.client) == [False] * 4
+    assert list_times(tokens["helpdesk"]) == [False, False, False, True]
+    assert list_times(tokens["reads"]) == [True] * 4

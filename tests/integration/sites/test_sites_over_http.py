@@ -115,7 +115,7 @@ def test_the_parents_commands_cover_a_site_with_the_callers_role(make_pool):
     refused = parent.licraft("site", "revoke", "lyon")
     assert (refused.returncode, "1 checkout would end" in refused.stderr) == (1, True)
     revoked = parent.licraft("revoke", "--user", "ann", "--yes")
-    assert "1 checkout of ann is revoked" in revoked.stdout
+    assert revoked.stdout == "Revoked 2 seats of cad from ann at lyon.\n"
     assert lyon.feature("alpha")["in_use"] == 0
     lyon.kill("alpha")
     assert "cannot reach the site lyon" in parent.licraft("holders").stderr

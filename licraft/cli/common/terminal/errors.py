@@ -67,6 +67,12 @@ QUORUM_HINT = (
 LOST_DATA_HINT = (
     "if the data is lost, see docs/operate/backup.rst; `licraft pool allow-empty` starts afresh"
 )
+_UNKNOWN_TO_SERVER = (
+    "openapi.json lists the endpoints",
+    "Object contains unknown field",
+    "matching regex '^(reads|administers)$",
+)
+"""How a server of 1.2 rejects an endpoint, a field and a role that were added later."""
 _REMEDIES: tuple[tuple[type[BaseException], str, str], ...] = (
     (NoSeatsAvailable, "", "`licraft holders` shows who holds them, --wait TIME waits for seats"),
     (UnknownFeature, "no_license", INSTALL_LICENSE_HINT),
@@ -142,7 +148,7 @@ def print_error(error: BaseException) -> None:
         print_message(f"{error.format_message()}{_find_usage_example(error)}{where}")
     elif isinstance(error, click.ClickException):
         print_message(error.format_message())
-    elif "openapi.json lists the endpoints" in str(error):
+    elif isinstance(error, ClientError) and any(each in str(error) for each in _UNKNOWN_TO_SERVER):
         print_message("the server runs an older release, which cannot do this: upgrade it first")
     elif isinstance(error, SettingsError):
         for line in str(error).splitlines():

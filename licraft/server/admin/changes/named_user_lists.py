@@ -105,9 +105,12 @@ class NamedUserHandlers:
         outcome = await self._change_handlers.commit(RemoveUser(feature, name))
         if isinstance(outcome, Problem):
             return outcome
-        if outcome.effect is CommandEffect.DONE:
-            return self._describe_change(feature, name)
-        return self._not_listed_error(feature, name)
+        if outcome.effect is not CommandEffect.DONE:
+            return self._not_listed_error(feature, name)
+        change = self._describe_change(feature, name)
+        free = f"becomes free at {change.free_at}" if change.free_at else "is free"
+        change.message = f"Removed {change.user} from {feature}. The place {free}."
+        return change
 
     def find_listed(self, feature: str, given_name: str) -> str | Problem:
         """Return the name under which a user who is to be removed is listed."""

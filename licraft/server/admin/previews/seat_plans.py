@@ -384,10 +384,7 @@ class SeatPlanner:
 
         async def run() -> str | Problem:
             result = await self._named_users.remove(feature, NamedUserRequest(name))
-            if isinstance(result, Problem):
-                return result
-            free = f"becomes free at {result.free_at}" if result.free_at else "is free"
-            return f"Removed {name} from {feature}. The place {free}."
+            return result if isinstance(result, Problem) else result.message or ""
 
         is_unknown = listing.truncated or None in listing.as_of.values()
         lines += ["The user may have further checkouts."] if is_unknown and free_s else []
