@@ -55,6 +55,12 @@ def version_sort_key(version: str) -> tuple[VersionPart, ...]:
     return (begin, *map(_parse_version_part, rest, [*rest[1:], ""]), _END)
 
 
+def is_plain_version(version: str) -> bool:
+    """Return whether a version begins with a number, and has no words but known labels."""
+    parts = version_sort_key(version)
+    return parts[0][0] == 2 and not any("word" in label for _, label, _ in parts)
+
+
 def covers_version(licensed: str | None, required_version: str | None) -> bool | None:
     """Return whether a license for product version `licensed` permits `required_version`.
 

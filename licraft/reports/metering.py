@@ -6,7 +6,7 @@ log has evidence, and declares the rest as gaps.
 """
 
 from array import array
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Mapping
 from datetime import datetime, timedelta
 from itertools import groupby, pairwise
@@ -17,6 +17,7 @@ import numpy as np
 from msgspec import UNSET
 
 from licraft.core.licenses.license import UNCOUNTED_SEATS
+from licraft.core.product_version import is_plain_version
 from licraft.reports.analysis.feature_timeline import HOUR_MS, sum_by_index
 from licraft.reports.analysis.instant_checkouts import GroupHolds, cancel_false_overlaps, join_holds
 from licraft.reports.history.checkout_replay import (
@@ -34,17 +35,21 @@ from licraft.reports.model.checkout_rows import CheckoutStatus
 from licraft.reports.model.periods import ReportPeriod
 from licraft.schema.usage_report import SiteUsageLog
 from licraft.schema.usage_statement import (
+    OTHER_VERSIONS,
     LicensedPeriod,
     MonthlyUsage,
     StatementFeature,
     StatementGap,
     StatementProduct,
+    StatementVersion,
 )
 from licraft.util.clock import format_timestamp
 
 _MAX_GAPS_PER_KIND = 10
 """More gaps of one kind are declared as one that spans them all."""
+_MAX_VERSIONS = 50
 _HOUR_DECIMALS = 4
+_RESTORE_TOLERANCE = timedelta(seconds=0.1)
 
 
 class _Levels(NamedTuple):
@@ -78,6 +83,8 @@ class UsageMeter(CheckoutReplay):
         """By feature and product: rows of start, end, units, product seats and `is_instant`."""
         self._brief = defaultdict[tuple[str, str], "array[int]"](lambda: array("q"))
         """The same for `summed` events: time, total duration, units, seats and `place`."""
+        self._unit_ms = defaultdict[str, Counter[tuple[str, str]]](Counter)
+        """By feature: the units multiplied by milliseconds of each product and version."""
 
     def create_site_meter(
         self, log: SiteUsageLog, current_checkouts: CurrentCheckouts | None, end: datetime
@@ -93,6 +100,7 @@ class UsageMeter(CheckoutReplay):
         )
         site._spans = self._spans
         site._brief = self._brief
+        site._unit_ms = self._unit_ms
         site._declared = self._declared
         site._site_log = log
         return site
@@ -124,8 +132,11 @@ class UsageMeter(CheckoutReplay):
             own = outages.get(checkout.servers[-1], []) if checkout.servers else []
             last = self._find_last_use(checkout, end, status, own, now)
             self._add_span(checkout, min(last, checkout.latest_end or last))
-        for outage in (each for some in outages.values() for each in some):
-            self.declare_gap("server_down", outage.begin, outage.end or now)
+        every = [each for some in outages.values() for each in some]
+        for outage in (each for each in every if (each.end or now) >= self._begin):
+            # After an orderly stop, it gets the events that it missed, unless their server stops.
+            if not outage.is_orderly or sum(map(outage.overlaps, every)) > 1:
+                self.declare_gap("server_down", outage.begin, outage.end or now)
         for time in self._outages.removals:
             self.declare_gap("server_removed", time, time)
 
@@ -177,6 +188,7 @@ class UsageMeter(CheckoutReplay):
             at = unix_ms(event.time) - self._begin_ms
             held = round(event.seconds * 1000)
             self._brief[event.feature, product].extend((at, held, event.count, seats, event.place))
+            self._unit_ms[event.feature][product, event.version] += event.count * held
 
     # -- checkouts ----------------------------------------------------------------------------
 
@@ -225,9 +237,11 @@ class UsageMeter(CheckoutReplay):
         outages = [each for each in outages if each.end is None or each.end > seen]
         if status == "expired" and end is not None:
             last = end - timedelta(seconds=checkout.silent_s)
-            # A server that restarts treats all its checkouts as if they had just been renewed.
+            # If a restart has lost the last heartbeat, the event has the start of the outage
+            # instead. Before 2.0, it has the end.
             limits = [o.begin for o in outages if o.end and abs(o.end - last) < RESTART_TOLERANCE]
-            if checkout.silent_s and not limits:
+            is_estimate = any(abs(o.begin - last) < _RESTORE_TOLERANCE for o in outages)
+            if checkout.silent_s and not (limits or is_estimate):
                 return last
             limits.append(last)
         else:
@@ -258,6 +272,7 @@ class UsageMeter(CheckoutReplay):
             span = max(0, since - self._begin_ms), min(self._length_ms, until - self._begin_ms)
             if span[0] < span[1]:
                 self._spans[event.feature, product].extend((*span, units, seats, is_instant))
+                self._unit_ms[event.feature][product, event.version] += units * (span[1] - span[0])
 
     # -- totals -------------------------------------------------------------------------------
 
@@ -294,6 +309,7 @@ class UsageMeter(CheckoutReplay):
             int(excess.max(initial=0)),
             _to_hours(excess.clip(0) @ use.lengths + brief_excess.clip(0, brief_units) @ held),
             [self._measure_product(feature, product) for product in products if product],
+            versions=_total_versions(self._unit_ms[feature]) or UNSET,
         )
 
     def _measure_product(self, feature: str, product: str) -> StatementProduct:
@@ -332,6 +348,17 @@ class UsageMeter(CheckoutReplay):
 
     def _to_time(self, period_ms: int) -> datetime:
         return self._begin + timedelta(milliseconds=period_ms)
+
+
+def _total_versions(unit_ms: Counter[tuple[str, str]]) -> list[StatementVersion]:
+    """Return a feature's use by product and version, or nothing if no client gave a version."""
+    totals = Counter[tuple[str, str]]()
+    for (product, version), ms in sorted(unit_ms.items(), key=lambda item: (-item[1], item[0])):
+        # Clients can send any text, and a statement must not pass on a name.
+        is_listed = not version or (is_plain_version(version) and len(totals) < _MAX_VERSIONS)
+        totals[product, version if is_listed else OTHER_VERSIONS] += ms
+    rows = [StatementVersion(*key, _to_hours(ms)) for key, ms in totals.items()]
+    return rows if any(row.version for row in rows) else []
 
 
 def _find_limits(licensed: Mapping[int, int | None], times: Integers) -> Integers:

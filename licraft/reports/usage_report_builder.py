@@ -315,7 +315,9 @@ class UsageReportBuilder(CheckoutReplay):
 
     def _record_pool_event(self, event: UsageEvent) -> None:
         super()._record_pool_event(event)
-        if event.kind == "server" and self._last_activity is not None:
+        if event.kind == "server" and event.ttl:
+            self._activity_before[event.time] = event.time - timedelta(seconds=event.silent)
+        elif event.kind == "server" and self._last_activity is not None:
             self._activity_before[event.time] = self._last_activity.time
         elif event.kind == "missed" and len(self._grants) > MAX_OPEN_CHECKOUTS:
             self._close_lost_grants(self._end)
@@ -379,6 +381,7 @@ class UsageReportBuilder(CheckoutReplay):
             end_ms = max(usual_end_ms, unix_ms(self._activity_before.get(latest, seen)))
             margin_ms = _UNNOTICED_CRASH_MS if latest in self._activity_before else 0
             end_ms = min(end_ms, unix_ms(latest) - margin_ms)
+            end_ms = min(end_ms, unix_ms(self._limit_to_lapse(checkout, latest) or latest))
             self._add_checkout(checkout, steps, max(unix_ms(seen), end_ms))
         self._unended.clear()
 

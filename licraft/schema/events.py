@@ -16,6 +16,8 @@ next.
 """
 BOOKING_PREFIX = "booking/"
 """Starts the ID, `booking/JOB/...`, of a brief checkout that gathers the seats of a booking."""
+ORDERLY = "orderly"
+"""The `reason` of a server that is up again after an orderly stop, which loses no events."""
 
 
 class EventKind(StrEnum):
@@ -29,6 +31,8 @@ class EventKind(StrEnum):
     RETURNED = "returned"
     EXPIRED = "expired"
     """No heartbeat arrived in time, so the seats were freed."""
+    OVERDUE = "overdue"
+    """A checkout that expired during an outage is moving to another server, to be replaced."""
     REVOKED = "revoked"
     REPRICED = "repriced"
     """A leveled checkout now accounts for `count` units, because its group has changed."""
@@ -127,7 +131,7 @@ class PoolEvent(Struct, omit_defaults=True, frozen=True, gc=False):
     reason: str = ""
     """For refused and denied, the error code. For waiting and borrowed, the reason. For revoked,
     time_limit, idle, released, removed, no_seats or nothing. For offline, how it ended. For
-    trouble, over if it is resolved.
+    trouble, over if it is resolved. For server, orderly if it is up after an orderly stop.
     """
     help: str = ""
     """For a denial, a suggested remedy; for a release request, the requester's note."""
@@ -158,7 +162,7 @@ class PoolEvent(Struct, omit_defaults=True, frozen=True, gc=False):
     at_cap: bool = False
     """Whether the denial, or the wait before the grant, was due to a product's cap."""
     silent: float = 0.0
-    """The seconds from an expired checkout's last heartbeat to the event."""
+    """The seconds since an expired checkout's last heartbeat, or a server's last lease renewal."""
     no_place: bool = False
     """Whether the denial was for lack of a named-user place."""
     places: dict[str, SeatChange] | None = None
@@ -187,6 +191,10 @@ class PoolEvent(Struct, omit_defaults=True, frozen=True, gc=False):
     """The policy's groups that the client of a granted or denied request was in, in their order."""
     project: str = ""
     """The project of a granted or denied request."""
+    ttl: float = 0.0
+    """After how many of the `silent` seconds the checkout, or all on the server, had expired.
+    Omitted for a checkout that ended in time.
+    """
 
     def is_about(self, feature: str) -> bool:
         """Return whether `feature` is the event's feature or its product. "" matches any event."""

@@ -168,6 +168,25 @@ class SiteUsage(Struct):
     """The product, if the row has only the units that were paid for it."""
 
 
+class UsageShare(Struct):
+    """The usage of one feature by one group, project or version."""
+
+    feature: str
+    """The feature's name."""
+    name: str
+    """The group, project or version; empty for the requests that had none."""
+    peak: int
+    """The most seats in use at one time."""
+    seat_hours: float
+    """Seats multiplied by hours of use."""
+    requests: int
+    """The number of granted requests."""
+    denied: int
+    """The number of denied requests."""
+    product: str | UnsetType = UNSET
+    """The product, if the row has only the units that were paid for it."""
+
+
 class UseSheet(Struct):
     """A one-page usage report: how many seats to buy, unused seats, and denied requests."""
 
@@ -199,6 +218,10 @@ class UseSheet(Struct):
     """The `sites` as CSV."""
     is_partial: bool | UnsetType = UNSET
     """True for one site's or the parent's own usage, which is not compared with the license."""
+    shares: list[UsageShare] | UnsetType = UNSET
+    """The breakdown that `by` has requested, up to 10,000 rows with the most use."""
+    shares_csv: str | UnsetType = UNSET
+    """The `shares` as CSV."""
 
 
 class Counting(Struct):

@@ -9,6 +9,7 @@ from msgspec import UNSET, Struct, UnsetType
 
 STATEMENT_VERSION = 1
 MONTH_PATTERN = r"^2[0-9]{3}-(0[1-9]|1[0-2])$(?!\n)"
+OTHER_VERSIONS = "other"
 
 GAP_DESCRIPTIONS = {
     "month_not_finished": "the month was not over, so the statement is provisional",
@@ -71,6 +72,17 @@ class StatementProduct(Struct):
     """The product's part of the feature's `seat_hours`."""
 
 
+class StatementVersion(Struct):
+    """The use of one version of an application in one month."""
+
+    product: str
+    """The product that was paid with the feature; empty for checkouts of the feature itself."""
+    version: str
+    """The version in the requests; empty if none, or `other` if it is rare or has unknown words."""
+    seat_hours: float
+    """The version's part of the feature's `seat_hours`."""
+
+
 class StatementFeature(Struct):
     """The use of a feature in one month. For a feature that pays for products, seats are units."""
 
@@ -90,6 +102,8 @@ class StatementFeature(Struct):
     """The products that were paid with this feature."""
     named_places: int | UnsetType = UNSET
     """The most named-user places that were licensed in the month."""
+    versions: list[StatementVersion] | UnsetType = UNSET
+    """The versions that ran, the most used first; omitted if no request gave one."""
 
 
 class MonthlyUsage(Struct):

@@ -8,6 +8,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from functools import partial
 
+from licraft.core.leases import checkout_expiry_time
 from licraft.core.log.events import SiteChanged
 from licraft.replication.engine import EngineStatus
 from licraft.schema.problems import Problem
@@ -126,7 +127,9 @@ class EventComponents:
         config = context.config
         directory = context.config.data_dir / "usage"
         self.events = EventStream(context.name, context.clock)
-        self.gossip = EventGossip(context, self.events)
+        self.events.find_timeout_s = lambda: checkout_expiry_time(
+            0.0, context.state.longest_ttl_s, context.state.drift
+        )
         self.denials = DenialTracker(self.events, context.clock, suggest_remedy)
         self.usage_log = UsageLog(
             directory,
@@ -135,6 +138,7 @@ class EventComponents:
             keep_s=config.usage_keep_s,
             names=config.usage_names,
         )
+        self.gossip = EventGossip(context, self.events)  # It skips the events from the usage log.
         self.transfers = RecentTransfers(self.events)
         self.usage_backfill = UsageBackfill(context, directory, self.usage_log.make_appender)
         self.site_logs = SiteLogs(context, directory)

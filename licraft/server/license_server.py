@@ -486,6 +486,7 @@ class LicenseServer:
         announcing = self._context.tasks.start(self.admin.failovers.announce_stop())
         await self._drainer.drain_before_stop(self.tick, self.config.tick_s)
         self.lease.release_permanently()
+        self.activity.denials.close()
         await asyncio.gather(announcing, self.activity.gossip.flush())
         self._context.tasks.cancel_all()
         self.admin.usage_reports.close()
@@ -493,7 +494,7 @@ class LicenseServer:
         await self.sites.close()
         await self._pool_time.close()
         await self.admin.audit_log.close()
-        self.activity.denials.close()
+        self.activity.gossip.close()
         await self.activity.usage_log.close()
         if self.lease.is_up:
             self.seats.ledger_file.close_cleanly()
@@ -513,7 +514,7 @@ class LicenseServer:
         grants = self.grants
         return self.lease.build_renewal(
             {feature: count for feature, count in grants.ledger.in_use.items() if count},
-            wait_counts_by_feature(grants.wait_queue),
+            wait_counts_by_feature(self.state, grants.wait_queue),
             grants.ledger.list_product_use(self.state.pool_held),
             dict(+self.clients.seat_modes.lingering.counts),
             dict(grants.unconfirmed),

@@ -11,10 +11,11 @@ the seats again, and reports would otherwise count them twice.
 """
 
 from collections.abc import Callable
+from typing import Any
 
 from licraft.core.counting.price_schedules import current_prices, find_invalid_products
 from licraft.core.licenses.license import UNCOUNTED_SEATS, CodeStatus
-from licraft.core.log.commands import Reclaim, ServerDown
+from licraft.core.log.commands import Reclaim, RenewLease, ServerDown
 from licraft.core.log.events import (
     AppliedEntry,
     CheckoutMoved,
@@ -24,6 +25,7 @@ from licraft.core.log.events import (
     PoolHeldChanged,
     SeatsBorrowed,
     SeatsRedistributed,
+    ServerCameUp,
 )
 from licraft.core.prices import requested_feature
 from licraft.core.seats.borrow_types import BorrowReason
@@ -32,7 +34,7 @@ from licraft.core.seats.pool_held_seats import HoldPurpose
 from licraft.licensing.prices import format_prices
 from licraft.replication.engine import EngineStatus
 from licraft.schema.audit import parse_audit_change
-from licraft.schema.events import EventKind, SeatChange, SeatTransfer
+from licraft.schema.events import ORDERLY, EventKind, SeatChange, SeatTransfer
 from licraft.schema.public_client_ids import public_client_info
 from licraft.server.checkout.model.responses import explain_license_status
 from licraft.server.consensus.server_lease import ServerLease
@@ -75,6 +77,9 @@ class ChangeEventEmitter:
         self._licensed: dict[str, int] = {}
         self._places: dict[str, int] = {}
         self._prices: dict[str, str] = {}
+        self._renewed_s: dict[str, int] = {}
+        """The time of each server's last lease renewal, by its own wall clock."""
+        self._record_renewals()
 
     def tick(self, status: EngineStatus) -> None:
         """Emit an event if this server has just become the leader."""
@@ -84,9 +89,26 @@ class ChangeEventEmitter:
         self._leads = status.leads
         self._write_offs.tick(status)
 
-    def emit_server_up(self) -> None:
-        """Emit an event saying that this server has come up."""
-        self._events.emit(EventKind.SERVER, f"{self._context.name} is up", other=self._context.name)
+    def emit_server_up(self, *, was_orderly: bool) -> None:
+        """Emit an event saying that this server has come up, and has restored its checkouts."""
+        name = self._context.name
+        silence = self._measure_silence(name)
+        self._events.record_downtime(silence.get("silent", 0.0))
+        reason = ORDERLY if was_orderly else ""
+        self._events.emit(EventKind.SERVER, f"{name} is up", other=name, reason=reason, **silence)
+
+    def _measure_silence(self, server: str) -> dict[str, Any]:
+        """Return the fields that say when a server was last in service, if that is known."""
+        if server not in self._renewed_s:
+            return {}
+        silent_s = max(0.0, self._context.clock.wall() - self._renewed_s[server])
+        ttl_s = self._context.state.lease_s + self._events.find_timeout_s()
+        return {"silent": round(silent_s, 3), "ttl": round(ttl_s, 3)}
+
+    def _record_renewals(self) -> None:
+        for server in self._context.state.servers.values():
+            if server.raw_wall_s:  # The state forgets these times whenever a server comes up.
+                self._renewed_s[server.name] = server.raw_wall_s
 
     def on_snapshot_restored(self) -> None:
         """Compare future changes with a restored Raft snapshot, and emit no events for it."""
@@ -96,6 +118,9 @@ class ChangeEventEmitter:
         self._detect_price_changes()
         self._audited = self._context.state.audit.count
         self._write_offs.on_snapshot_restored()
+        # This server has renewed nothing meanwhile, but the others may have.
+        self._renewed_s = {n: at for n, at in self._renewed_s.items() if n == self._context.name}
+        self._record_renewals()
 
     def on_entry_applied(self, applied: AppliedEntry) -> None:
         """Emit events for the changes made by a committed log entry."""
@@ -108,6 +133,8 @@ class ChangeEventEmitter:
         # A new license has its own event, which stands for the seats that it distributes.
         is_new_license = any(isinstance(event, LicenseChanged) for event in applied.events)
         for event in applied.events:
+            if isinstance(event, RenewLease | ServerCameUp):
+                self._record_renewals()
             if self._lease.is_up:
                 self._emit_seat_event(event)
             if proposed:
@@ -196,11 +223,13 @@ class ChangeEventEmitter:
         """Emit an event for a change in server status, pool membership or offline seats."""
         match event:
             case ServerDown(server=server):
-                self._events.emit(EventKind.SERVER, f"{server} is down", other=server)
+                silence = self._measure_silence(server)
+                self._events.emit(EventKind.SERVER, f"{server} is down", other=server, **silence)
             case Reclaim(server=server):
                 text = f"the others may borrow the seats of {server}, which is down"
                 age_s = self._context.proposer.applied_age_s
-                self._events.emit(EventKind.RECLAIMED, text, other=server, age_s=age_s)
+                silence = self._measure_silence(server)
+                self._events.emit(EventKind.RECLAIMED, text, other=server, age_s=age_s, **silence)
             case PoolHeldChanged(purpose=HoldPurpose.OFFLINE):
                 age_s = self._context.proposer.applied_age_s if event.end else 0.0
                 self._emit_offline_event(event, age_s)

@@ -51,6 +51,7 @@ class StatusTransitionHandler:
         first = self._lease.incarnation == 0
         saved = self._grants.take_saved_ledger(event.previous)
         renewed_s = self._lease.last_renewal_s(event)
+        was_orderly = saved is not None and saved.clean_shutdown
         is_ledger_lost = False
         if event.reclaimed:
             # No client relies on the old checkouts anymore, and other servers may have taken the
@@ -68,6 +69,7 @@ class StatusTransitionHandler:
         self._grants.start_incarnation(
             event.incarnation, saved, state.servers[own_name].moved_index, renewed_s
         )
+        self._change_events.emit_server_up(was_orderly=was_orderly)
         self._mover.start_incarnation(event.adopted, recalled=saved is not None)
         if is_ledger_lost:
             self._start_recovery(renewed_s, self._ceilings.load(event.previous))
@@ -81,7 +83,6 @@ class StatusTransitionHandler:
             state.servers[own_name].starts,
             len(self._grants.ledger),
         )
-        self._change_events.emit_server_up()
         self._publish_own_addresses()
         write_seed_file(self._context.config.data_dir / "pool.secret", state.secret)
         if other := _describe_member_differences(self._context.config.members, state, own_name):

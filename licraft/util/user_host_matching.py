@@ -94,6 +94,12 @@ def canonical_user_names(names: Collection[str]) -> dict[str, str]:
     return {name: shortest[normalize_user(name)] for name in names}
 
 
+def canonical_spellings(names: Collection[str]) -> dict[str, str]:
+    """Map names that differ only in capitalization to the same one of them."""
+    spellings = {fold_name(name): name for name in sorted(names, reverse=True)}
+    return {name: spellings[fold_name(name)] for name in names}
+
+
 def canonical_host_names(names: Collection[str]) -> dict[str, str]:
     """Map each host name to the longest spelling of the same host in `names`.
 

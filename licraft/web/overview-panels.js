@@ -103,7 +103,7 @@ const isRevocation = (change) => change?.action === "remove_authorization" && ch
 /** A booking gathers its seats with a checkout, `booking/JOB/...`, which ends once they are booked. */
 const isForBooking = (checkout = "") => checkout.startsWith("booking/");
 
-const isHiddenKind = (kind) => ["refused", "undelivered"].includes(kind) || (hasOneServer.value && ["leader", "transferred", "borrowed"].includes(kind));
+const isHiddenKind = (kind) => ["refused", "undelivered", "overdue"].includes(kind) || (hasOneServer.value && ["leader", "transferred", "borrowed"].includes(kind));
 
 const isWorthShowing = ({ kind, checkout = "", change }) =>
   !isHiddenKind(kind) && !isLingering(checkout) && !isRevocation(change) && !(kind === "granted" && isForBooking(checkout));

@@ -1,4 +1,4 @@
-// The tables of the Usage view: features, products, sites and denials.
+// The tables of the Usage view: features, products, sites, breakdowns and denials.
 
 import { downloadFile, downloadJson } from "./download.js";
 import { formatCount, formatDate, formatNumber } from "./format.js";
@@ -13,6 +13,12 @@ const SITE_ROWS = 6;
 const DENIAL_ROWS = 6;
 const DENIAL_ROWS_WITHOUT_CHART = 14;
 
+export const BREAKDOWNS = {
+  group: { title: "Group", note: "A checkout counts for the first of the policy's groups that its user was in at the grant." },
+  project: { title: "Project", note: "Clients take the project from LICRAFT_PROJECT." },
+  version: { title: "Version", note: "This is the version that the application gave in its request." },
+};
+
 const collator = new Intl.Collator("en", { numeric: true });
 const compare = (a, b) => (typeof a === "string" ? collator.compare(a, b) : b - a);
 
@@ -25,6 +31,14 @@ const numberColumn = (title, field, kind = "") => ({
 });
 
 const formatFeature = ({ feature, product }) => (product ? html`${product} <small class="soft">${feature}</small>` : feature);
+
+const SHARE_COLUMNS = [
+  { title: "Feature", field: "feature", kind: "what", cell: formatFeature },
+  numberColumn("Peak", "peak"),
+  numberColumn("Seat-hours", "seat_hours"),
+  numberColumn("Requests", "requests", "wide"),
+  numberColumn("Denied", "denied", "wide"),
+];
 
 /** The features, most urgent first. `onChoose` is called when the user selects one for the chart. */
 export function FeatureTable({ report, features, chosen, onChoose }) {
@@ -108,14 +122,7 @@ export function SiteTable({ report }) {
   const { first, last, sites: rows, sites_csv: csv } = report;
   if (!rows?.length) return null;
   const link = ({ site }) => html`<a href=${viewUrl({ ...view.value, site: site || OWN_USAGE })}>${site || "(this pool)"}</a>`;
-  const columns = [
-    { title: "Site", field: "site", kind: "what", cell: link },
-    { title: "Feature", field: "feature", kind: "what", cell: formatFeature },
-    numberColumn("Peak", "peak"),
-    numberColumn("Seat-hours", "seat_hours", "wide"),
-    numberColumn("Requests", "requests", "wide"),
-    numberColumn("Denied", "denied"),
-  ];
+  const columns = [{ title: "Site", field: "site", kind: "what", cell: link }, ...SHARE_COLUMNS];
   return html`<${ReportTable}
     title="Sites"
     things="entries"
@@ -128,6 +135,27 @@ export function SiteTable({ report }) {
   >
     This usage is included in the features above. The sites' peaks may be at different times, so they can add up to
     more than a feature's peak.
+  <//>`;
+}
+
+/** The usage by group, project or version, if the user has chosen one of them. */
+export function ShareTable({ report }) {
+  const { first, last, shares: rows, shares_csv: csv } = report;
+  const { by } = view.value;
+  if (!rows || !Object.hasOwn(BREAKDOWNS, by)) return null;
+  const { title, note } = BREAKDOWNS[by];
+  const cell = ({ name }) => name || html`<span class="soft">(none)</span>`;
+  return html`<${ReportTable}
+    title="${title}s"
+    things="entries"
+    columns=${[{ title, field: "name", kind: "what", cell }, ...SHARE_COLUMNS]}
+    rows=${rows}
+    first=${FEATURE_ROWS}
+    searchLabel="Search ${by}s and features"
+    words=${({ name, feature, product = "" }) => `${name}\n${feature}\n${product}`}
+    file=${[`${by}s`, { first, last, csv, [`${by}s`]: rows }]}
+  >
+    ${note} All columns but the peak add up to the feature's total.
   <//>`;
 }
 
@@ -232,4 +260,4 @@ const fileName = (name, { first, last }) => `license-${name}-${first === last ? 
 const downloadCsv = (name, report) => downloadFile(`${fileName(name, report)}.csv`, "text/csv", "\ufeff", report.csv);
 
 /** Download the report as the API returns it, without the CSV and the denials, which are separate files. */
-const downloadReport = (name, { csv, products_csv, sites_csv, denials, ...report }) => downloadJson(fileName(name, report), report);
+const downloadReport = (name, { csv, products_csv, sites_csv, shares_csv, denials, ...report }) => downloadJson(fileName(name, report), report);

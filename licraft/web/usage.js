@@ -9,7 +9,7 @@ import { openSignInDialog } from "./signin.js";
 import { features as licensed, pool } from "./state.js";
 import { Chart } from "./usage-chart.js";
 import { useReport } from "./usage-report.js";
-import { DenialTable, FeatureTable, ProductTable, SiteTable } from "./usage-tables.js";
+import { BREAKDOWNS, DenialTable, FeatureTable, ProductTable, ShareTable, SiteTable } from "./usage-tables.js";
 import { byUrgency, forecastText, formatDateRange, headline, isShort, OWN_USAGE, seatsNextYear } from "./usage-text.js";
 import { StatementButton } from "./vendor-files.js";
 
@@ -22,9 +22,9 @@ const LONG_HEADLINE_CHARS = 100;
 const withForecast = (use) => ({ ...use, next: seatsNextYear(use) });
 
 export function UsageView() {
-  const { first, last, span = "30d", site } = view.value;
+  const { first, last, span = "30d", site, by } = view.value;
   const days = first || last ? { ...(first && { from: first }), ...(last && { to: last }) } : { span };
-  const query = { ...days, ...(site && { site }) };
+  const query = { ...days, ...(site && { site }), ...(Object.hasOwn(BREAKDOWNS, by) && { by }) };
   const [attempt, setAttempt] = useState(0);
   const state = useReport(query, attempt);
   const { report } = state;
@@ -87,6 +87,12 @@ function Toolbar({ span, shown, ready }) {
         <${DateInput} label="to" name="last" value=${shown.last} />
         <button>Show</button>
       </form>
+      <label>Break down by
+        <select value=${view.value.by ?? ""} onChange=${({ target }) => updateView({ by: target.value })}>
+          <option value="">–</option>
+          ${Object.entries(BREAKDOWNS).map(([name, { title }]) => html`<option value=${name}>${title}</option>`)}
+        </select>
+      </label>
       <div>
         <${StatementButton} />
         <button onClick=${copy}>Copy link</button>
@@ -187,5 +193,6 @@ function ReportBody({ report, features, span }) {
     }
     <${ProductTable} report=${report} features=${features} />
     <${SiteTable} report=${report} />
+    <${ShareTable} report=${report} />
     ${!isShort(report) && denials}`;
 }

@@ -210,7 +210,7 @@ def _knows_use_of(server, peer):
     reported, ledger = server.state.servers[peer.config.server], peer.grants.ledger
     current = (
         {feature: count for feature, count in ledger.in_use.items() if count},
-        wait_counts_by_feature(peer.grants.wait_queue),
+        wait_counts_by_feature(peer.state, peer.grants.wait_queue),
         ledger.list_product_use(peer.state.pool_held),
         dict(+peer.clients.seat_modes.lingering.counts),
     )

@@ -296,6 +296,35 @@ def test_products_show_what_the_units_are_needed_for(open_ui, tmp_path):
 
 
 @pytest.mark.browser_errors(OUTAGE)
+def test_usage_is_broken_down_by_group_project_and_version(open_ui, tmp_path):
+    def attribute(line):
+        event = json.loads(line)
+        if event["client"]["user"] in ("cid", "dan"):
+            event |= {"groups": ["<b>Büro</b>", "staff"], "version": "2026"}
+        return json.dumps(event, separators=(",", ":")).encode()
+
+    lines = map(attribute, product_days(today() - timedelta(days=3), 2))
+    pool = start_server_with_usage(tmp_path / "pool", lines, {"units": 100})
+    try:
+        page = open_ui("#/use", at=pool, **PHONE)
+        page.get_by_label("Break down by").select_option("group")
+        assert rows(page, "Groups", 4)[0] == ["<b>Büro</b>", "sim units", "50", "400", "4", "0"]
+        assert violations(page) == []
+        with page.expect_download() as download:
+            page.get_by_role("button", name="Download CSV: Groups").click()
+        text = download.value.path().read_text(encoding="utf-8")
+        assert text.startswith(
+            '\ufefffeature,group,peak,seat_hours,requests,denied,product\nunits,"<b>Büro'
+        )
+        page.get_by_label("Break down by").select_option("version")
+        assert [row[0] for row in rows(page, "Versions", 4)[:2]] == ["2026", "(none)"]
+        page.get_by_label("Break down by").select_option("project")
+        expect(page.get_by_text("no breakdown by project")).to_be_visible(timeout=REPORT_TIMEOUT_MS)
+    finally:
+        pool.close()
+
+
+@pytest.mark.browser_errors(OUTAGE)
 def test_a_parent_shows_its_sites_and_can_select_one(open_ui, tmp_path):
     pool = start_server_with_usage(tmp_path / "pool", year(10))
     try:

@@ -158,8 +158,9 @@ def unpack(folder: Path, directory: Path) -> None:
 
 def answers(folder: Path) -> dict[str, Any]:
     """Return the output of the commands for a server started on the data in `folder`."""
-    kept = folder / "alpha"
-    with served(folder) as (url, copy):
+    with served(folder) as (url, copy), tempfile.TemporaryDirectory() as scratch:
+        # A report rebuilds the summaries of an earlier release, so it gets a copy.
+        kept = Path(shutil.copytree(folder / "alpha", Path(scratch) / "alpha"))
         held, ended = _tokens(kept / "record.log")
         with httpx.Client(base_url=url, trust_env=False) as http:
             said = {"heartbeat": http.post("/v1/heartbeats", json={"tokens": held}).json()}

@@ -23,6 +23,7 @@ _Hours = Annotated[str, Meta(pattern=r"^([1-9]|1[0-9]|2[0-4])$(?!\n)")]
 _Time = Annotated[str, Meta(pattern=r"^[0-9]{4}-[0-9]{2}-[0-9]{2}(T[0-9:.]{5,15}Z)?$(?!\n)")]
 
 _Span = Literal["7d", "30d", "12m", "18m", "yesterday"]
+_Breakdown = Literal["group", "project", "version"]
 _Day = Annotated[str, Meta(pattern=r"^[0-9]{4}-[0-9]{2}-[0-9]{2}$(?!\n)")]
 _Zone = Annotated[str, Meta(pattern=r"^[A-Za-z0-9_+/-]{1,64}$(?!\n)")]
 _File = Annotated[str, Meta(min_length=1, max_length=256)]
@@ -150,6 +151,7 @@ ROUTES: tuple[Route, ...] = (
             Parameter("to", "query", _Day, "The last day; today by default", "2026-10-31"),
             Parameter("zone", "query", _Zone, "The time zone of the days", "Europe/Berlin"),
             Parameter("site", "query", _SiteOrOwn, "Only this site; `-` for the parent", "lyon"),
+            Parameter("by", "query", _Breakdown, "Add this breakdown instead of `sites`", "group"),
         ),
     ),
     Route(

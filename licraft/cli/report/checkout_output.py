@@ -17,7 +17,7 @@ from licraft.cli.common.terminal.output import (
     print_table,
 )
 from licraft.reports.model.checkout_rows import CheckoutReport, CheckoutRow
-from licraft.reports.rendering.csv_report import format_csv_row
+from licraft.reports.rendering.csv_report import encode_csv, format_csv_row
 from licraft.util.headings import name_heading
 from licraft.util.value_parsing import format_duration
 
@@ -81,7 +81,8 @@ def print_checkout_csv(rows: Sequence[CheckoutRow]) -> None:
     """Print the rows as CSV, with the same fields as the JSON output."""
     omitted = _list_unused_fields(rows)
     fields = [name for name in CheckoutRow.__struct_fields__ if name not in omitted]
-    click.echo(format_csv_row(fields).encode(), nl=False)
+    is_ascii = all(f"{r.feature}{r.user}{r.host}{r.app}{r.product}{r.job}".isascii() for r in rows)
+    click.echo(encode_csv(format_csv_row(fields), is_ascii=is_ascii), nl=False)
     for part in _split_into_batches(rows):
         lines = (
             format_csv_row(

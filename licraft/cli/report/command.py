@@ -29,7 +29,6 @@ from licraft.cli.common.terminal.output import (
 from licraft.cli.report.statement import statement
 from licraft.errors import UnknownFeature
 from licraft.util.headings import name_heading
-from licraft.util.user_host_matching import canonical_host_names, canonical_user_names
 
 if TYPE_CHECKING:
     from licraft.cli.report.user_groups import UserGroups
@@ -40,7 +39,6 @@ if TYPE_CHECKING:
     _ProductRow = tuple[str, ProductUsage]
 
 _MAX_COLORED_ROWS = 1000
-_NAME_NORMALIZERS = {"user": canonical_user_names, "host": canonical_host_names}
 
 USAGE_COLUMNS: Columns[FeatureUsage] = {
     "FEATURE": lambda use: use.feature,
@@ -128,13 +126,15 @@ report.add_command(statement)
 @feature_parameter("Only this feature or product, in more detail.")
 @click.option(
     "--by",
-    type=click.Choice(["user", "host", "group", "hour", "month", "product", "site"]),
-    help="Add a breakdown by user, host, group, hour of the day, month, product or site.",
+    type=click.Choice(
+        ["user", "host", "group", "project", "version", "hour", "month", "product", "site"]
+    ),
+    help="Add a breakdown. `group` is the policy's group, and `hour` the hour of the day.",
 )
 @click.option(
     "--groups",
     type=click.Path(path_type=Path, exists=True, dir_okay=False),
-    help="For --by group: a file with lines `user: group` or `group: ann, bob`.",
+    help="For --by group: use a file with lines `user: group` or `group: ann, bob` instead.",
 )
 @_site_option
 @_dir_option
@@ -162,24 +162,26 @@ def usage(
     products are paid with units, a second table shows which products used them, and which need
     more.
 
-    In the --groups file, `design: {ldap: NAME}` stands for the members of one of the policy's LDAP
-    groups.
+    --by group charges each checkout to the first of the policy's groups that its user was in at the
+    grant. A --groups file applies to the whole period instead. In it, `design: {ldap: NAME}` stands
+    for the members of one of the policy's LDAP groups.
 
     \b
     licraft report usage --token-file admin.token
     licraft report usage --from 2026-10-01 --to 2026-12-31 --feature cad --html > cad.html
     licraft report usage --by month
-    licraft report usage --by site
+    licraft report usage --by group
     licraft report usage --by user --csv > users.csv
     licraft report usage --dir backup/alpha/usage --dir backup/beta/usage
     """
     _prepare_numpy()
     from licraft.cli.report.user_groups import UserGroups
+    from licraft.reports.analysis.group_usage import explain_missing_breakdown
 
     if pool_options.as_json + as_csv + as_html > 1:
         raise click.UsageError("--json, --csv and --html: give one of them")
-    if (by == "group") != (groups is not None):
-        raise click.UsageError("--by group and --groups FILE: give both")
+    if groups and by != "group":
+        raise click.UsageError("--groups FILE needs --by group")
 
     def fetch_ldap_members() -> dict[str, list[str]]:
         with pool_options.create_client() as client:
@@ -197,18 +199,11 @@ def usage(
         names,
         site,
     )
-    if (
-        names
-        and by != "site"
-        and usage_report.shares
-        and not any(row.name for row in usage_report.shares)
-    ):
-        usage_report.notes.append(
-            f"{groups} matches no user in the usage log: add a line `user: group` for each user"
-            if groups
-            else f"no breakdown by {by}: clients sent no names, or the servers have "
-            "`usage_names: false`"
-        )
+    missing = explain_missing_breakdown(by or "", usage_report.shares)
+    if missing and groups:
+        advice = "add a line `user: group` for each user"
+        missing = [f"{groups} matches no user in the usage log: {advice}"]
+    usage_report.notes += missing
     if by == "product" and not any(
         feature_usage.products for feature_usage in usage_report.features
     ):
@@ -220,9 +215,9 @@ def usage(
     if pool_options.as_json:
         print_json(usage_report)
     elif as_csv:
-        from licraft.reports.rendering.csv_report import render_usage_csv
+        from licraft.reports.rendering.csv_report import encode_csv, render_usage_csv
 
-        click.echo(render_usage_csv(usage_report).encode(), nl=False)
+        click.echo(encode_csv(render_usage_csv(usage_report)), nl=False)
     elif as_html:
         from licraft.reports.rendering.html_report import render_usage_html
 
@@ -331,6 +326,7 @@ def _build_usage_report(
         replay_logs,
         run_with_progress,
     )
+    from licraft.reports.analysis.group_usage import NAME_UNIFIERS
     from licraft.reports.log.log_events import UsageLogReader
     from licraft.reports.model.periods import (
         ReportPeriod,
@@ -360,7 +356,7 @@ def _build_usage_report(
     period = ReportPeriod(max(begin, begun), end)
     if feature in logs.paid_with:
         feature, product = "", feature
-    unify_names = _NAME_NORMALIZERS.get(by)
+    unify_names = NAME_UNIFIERS.get(by)
     usage = UsageReportBuilder(
         period, feature, name_of, logs.current_checkouts, unify_names, product
     )
@@ -400,12 +396,12 @@ def _build_usage_report(
 
 
 def _grouping_key(by: str | None, groups: UserGroups | None) -> GroupingKey | None:
-    """Return a function that maps a holder to the user, host, group or site to aggregate by."""
-    if by in ("user", "host", "site"):
-        return attrgetter(by)
-    if groups is None:
-        return None
-    return lambda who: groups.group_of(who.user)
+    """Return a function that maps a holder to the name under which its usage is totaled."""
+    from licraft.reports.analysis.group_usage import NAME_UNIFIERS
+
+    if groups is not None:
+        return lambda who: groups.group_of(who.user)
+    return attrgetter(by) if by and by in NAME_UNIFIERS else None
 
 
 def _print_usage_report(usage_report: UsageReport) -> None:

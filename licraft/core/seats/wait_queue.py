@@ -18,7 +18,7 @@ The server selects which queue keys to report.
 WaitCounts = dict[str, tuple[int, int]]
 """The requests waiting for one feature, by reason, as (number of requests, number of seats)."""
 WAIT_OPTIONS_SINCE = 9
-"""The state version from which the reason `seats` is followed by the options that are needed."""
+"""The state version from which the reason `seats` is followed by options and limits."""
 LAST_MOVED_FIRST_SINCE = 9
 """The state version from which a client that is moved to the front passes those moved earlier."""
 

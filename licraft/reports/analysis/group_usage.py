@@ -1,4 +1,4 @@
-"""The usage of each feature by user, host, group or site."""
+"""The usage of each feature by user, host, group, project, version or site."""
 
 from collections.abc import Callable, Collection, Iterable, Mapping
 from itertools import repeat
@@ -12,9 +12,38 @@ from licraft.reports.analysis.usage_tables import Checkouts, UsageTables
 from licraft.reports.log.columns import Integers
 from licraft.reports.log.summarizer import Requester
 from licraft.reports.model.usage_model import UsageRow
+from licraft.util.user_host_matching import (
+    canonical_host_names,
+    canonical_spellings,
+    canonical_user_names,
+)
 
 type GroupingKey = Callable[[Requester], str]
 type NameUnifier = Callable[[Collection[str]], Mapping[str, str]]
+
+NAME_UNIFIERS: dict[str, NameUnifier | None] = {
+    "user": canonical_user_names,
+    "host": canonical_host_names,
+    "group": None,
+    "project": canonical_spellings,
+    "version": None,
+    "site": None,
+}
+"""The fields of `Requester` by which a report can total, and how their spellings are merged."""
+_WITHOUT_NAMES = "clients sent no names, or the servers have `usage_names: false`"
+_WHY_NO_BREAKDOWN = {
+    "user": _WITHOUT_NAMES,
+    "host": _WITHOUT_NAMES,
+    "group": "the log has nobody in one of the policy's `groups`",
+    "project": "the log has no projects, which clients take from LICRAFT_PROJECT",
+    "version": "the log has no requests with a version",
+}
+
+
+def explain_missing_breakdown(by: str, rows: Collection[UsageRow]) -> list[str]:
+    """Return a note if none of the rows of a breakdown has a name."""
+    is_missing = by in _WHY_NO_BREAKDOWN and rows and not any(row.name for row in rows)
+    return [f"no breakdown by {by}: {_WHY_NO_BREAKDOWN[by]}"] if is_missing else []
 
 
 class GroupAggregator:

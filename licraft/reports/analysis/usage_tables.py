@@ -33,7 +33,7 @@ _CHECKOUT_COLUMNS = ("client", "start", "duration", "wait", "count", "is_paired"
 
 
 class LimitIndex(NamedTuple):
-    """The `seats` of each policy limit, and the index of each client's limit, or 0 for none."""
+    """The `seats` of each policy limit, and a row of each client's limits, filled up with 0."""
 
     seats: Integers
     of_client: Integers
@@ -243,14 +243,15 @@ class UsageTables:
 
     @cached_property
     def limit_index(self) -> LimitIndex:
-        """The limit of each value of a `client` array. Read it once the tables are complete."""
+        """The limits of each value of a `client` array. Read it once the tables are complete."""
         numbers = defaultdict[tuple[str, str, int], int](count(1).__next__)
-        of_client = [
-            numbers[each.site, each.limit.key, each.limit.seats] if each.limit else 0
-            for each in self.list_requesters()
-        ]
-        seats = [0, *(seats for _, _, seats in numbers)]
-        return LimitIndex(np.array(seats, np.int64), np.array(of_client, np.int64))
+        requesters = self.list_requesters()
+        width = max((len(each.limits) for each in requesters), default=0)
+        of_client = np.zeros((len(requesters), width), np.int64)
+        for client, each in enumerate(requesters):
+            for column, limit in enumerate(each.limits):
+                of_client[client, column] = numbers[each.site, limit.key, limit.seats]
+        return LimitIndex(np.array([0, *(seats for _, _, seats in numbers)], np.int64), of_client)
 
     @cached_property
     def _referrals(self) -> ReferralMatcher:

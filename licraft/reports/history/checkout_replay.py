@@ -13,7 +13,6 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from itertools import chain
-from operator import attrgetter
 
 from licraft.core.seats.pool_held_seats import CLOCK_MARGIN_S
 from licraft.reports.history.license_history import LicenseChangeLog
@@ -30,12 +29,14 @@ from licraft.reports.log.log_summary import LogSummary
 from licraft.reports.model.checkout_rows import CheckoutStatus
 from licraft.reports.model.periods import ReportPeriod
 from licraft.reports.model.site_usage import find_outdated_features
+from licraft.schema.events import LINGERING
 from licraft.schema.usage_report import SiteUsageLog
 from licraft.util.user_host_matching import matches_user
 
 _ENDS: dict[str, CheckoutStatus] = {
     "returned": "returned",
     "expired": "expired",
+    "overdue": "expired",
     "revoked": "revoked",
 }
 _OFFLINE_ENDS: dict[str, CheckoutStatus] = {**_ENDS, "written off": "written_off"}
@@ -114,6 +115,8 @@ class CheckoutReplay(ABC):
         self._reclaims = defaultdict[str, list[datetime]](list)
         self._interruptions = defaultdict[str, list[datetime]](list)
         """The times at which each server went down or came up, and so may have lost its ledger."""
+        self._lapses = defaultdict[str, list[datetime]](list)
+        """The times by which all checkouts of each server had expired, because of an outage."""
         self._gaps: list[datetime] = []
         self._missing = 0
         self._unreadable: list[str] = []
@@ -207,7 +210,8 @@ class CheckoutReplay(ABC):
         seats = ((each.source_event.feature, each.source_event.count) for each in self._open)
         outdated = find_outdated_features(self._site_log, seats) if self._site_log else {}
         for checkout in self._open:
-            checkout.latest_end = checkout.latest_end or outdated.get(checkout.source_event.feature)
+            latest = checkout.latest_end or outdated.get(checkout.source_event.feature)
+            checkout.latest_end = self._limit_to_lapse(checkout, latest)
             if self._began_before_period_end(checkout) and self._matches_user_filter(
                 checkout.source_event
             ):
@@ -232,6 +236,7 @@ class CheckoutReplay(ABC):
         return (
             end.server == grant.server
             and end.kind != "expired"
+            and not end.ttl
             and not (reclaims and reclaims[-1] > grant.time)
         )
 
@@ -258,6 +263,8 @@ class CheckoutReplay(ABC):
         if event.kind in ("reclaimed", "server"):
             times = self._reclaims if event.kind == "reclaimed" else self._interruptions
             insort(times[event.other], event.time)
+            if event.overdue_s:
+                insort(self._lapses[event.other], event.time - timedelta(seconds=event.overdue_s))
             # When a server loses checkouts, the log has only their grants and no ends.
             self._needs_earlier_events |= event.time >= self._begin
         elif event.kind == "license":
@@ -288,7 +295,11 @@ class CheckoutReplay(ABC):
         """
         current: ReplayedCheckout | None = None
         last_end: datetime | None = None
-        for event in sorted(history, key=attrgetter("time")):
+        is_overdue = False
+        for event in sorted(history, key=_find_effective_time):
+            if is_overdue and event.kind != "granted":
+                continue  # Its holder had given it up, whatever another server did with it later.
+            is_overdue = event.kind == "overdue"
             if current and (lost := self._find_reclaim_time(current)) and lost < event.time:
                 self._close_checkout(current, lost, "lost")
                 current = None
@@ -310,8 +321,11 @@ class CheckoutReplay(ABC):
                 continue
             elif event.kind != "offline" and event.server not in current.servers:
                 current.servers.append(event.server)
-            current.silent_s = event.silent
+            current.silent_s = event.silent - event.overdue_s
             end = event.time
+            if event.overdue_s and not current.offline:  # An outage has delayed the event.
+                end -= min(end - current.last_seen, timedelta(seconds=event.overdue_s))
+                status = "expired"
             if self._site_log and current.offline and status == "expired":
                 # The parent may free the seats before the site's margin for wrong clocks is over.
                 end -= min(end - (current.start or _EARLIEST), timedelta(seconds=CLOCK_MARGIN_S))
@@ -361,6 +375,14 @@ class CheckoutReplay(ABC):
         if checkout.offline or not checkout.servers:
             return None
         return _first_time_after(self._reclaims.get(checkout.servers[-1], []), checkout.last_seen)
+
+    def _limit_to_lapse(self, checkout: ReplayedCheckout, end: datetime | None) -> datetime | None:
+        """Return `end`, or the earlier time by which an outage had made the checkout expire."""
+        is_lingering = checkout.source_event.checkout.startswith(LINGERING)
+        if checkout.offline or is_lingering or not checkout.servers:
+            return end
+        lapse = _first_time_after(self._lapses.get(checkout.servers[-1], []), checkout.last_seen)
+        return min(filter(None, (end, lapse)), default=None)
 
     # -- checkouts without an end in the log ---------------------------------------------------
 
@@ -484,6 +506,8 @@ class CheckoutReplay(ABC):
         """Record a checkout that has ended, if it was held during the period."""
         event = checkout.source_event
         start = checkout.start
+        if status == "lost":
+            end = self._limit_to_lapse(checkout, end) or end
         if not self._has_names:
             self._note_checkout_and_names_seen(event)
         if event.checkout in self._live:
@@ -532,6 +556,11 @@ def _get_checkout_end_status(event: UsageEvent) -> CheckoutStatus | None:
     if event.kind == "expired" and event.id.startswith("saved.") and event.server != "saved":
         return "lost"  # It was open in the backup from which the pool was restored.
     return _ENDS.get(event.kind)
+
+
+def _find_effective_time(event: UsageEvent) -> datetime:
+    is_late = event.kind == "overdue"
+    return event.time - timedelta(seconds=event.overdue_s) if is_late else event.time
 
 
 def _checkout_from_grant(grant: UsageEvent) -> ReplayedCheckout:

@@ -3,10 +3,12 @@
 from collections import defaultdict
 from collections.abc import Iterator
 from dataclasses import dataclass
-from datetime import datetime
-from operator import itemgetter
+from datetime import datetime, timedelta
+from operator import attrgetter
+from typing import NamedTuple
 
 from licraft.reports.log.log_events import UsageEvent
+from licraft.schema.events import ORDERLY
 
 
 @dataclass(slots=True)
@@ -15,6 +17,20 @@ class Outage:
 
     begin: datetime
     end: datetime | None = None
+    is_orderly: bool = False
+
+    def overlaps(self, other: Outage) -> bool:
+        """Return whether both servers were down at some time."""
+        return all(a.end is None or b.begin < a.end for a, b in ((self, other), (other, self)))
+
+
+class _Change(NamedTuple):
+    """A server went down or came up. If known, `since` is when it was last in service."""
+
+    time: datetime
+    went_down: bool
+    since: datetime | None = None
+    is_orderly: bool = False
 
 
 class OutageLog:
@@ -27,8 +43,7 @@ class OutageLog:
         self.removals: list[datetime] = []
         self._before_process: dict[str, datetime | None] = {}
         """For each server process: `latest` before its first event, or None for a new server."""
-        self._changes = defaultdict[str, list[tuple[datetime, bool, datetime | None]]](list)
-        """For each server: a time, whether it went down then, and if not, its `_before_process`."""
+        self._changes = defaultdict[str, list[_Change]](list)
         self._restarts = defaultdict[str, list[tuple[datetime, datetime]]](list)
         """For each server: the times of a process's last event and of the next one's first."""
 
@@ -42,16 +57,21 @@ class OutageLog:
                 self._restarts[event.server].append(
                     (self.latest_by_server[event.server], event.time)
                 )
+        since = event.time - timedelta(seconds=event.silent) if event.ttl else None
         # Every release logs these changes only as text.
         if event.kind == "server" and event.text.endswith(" is down"):
-            self._changes[event.other].append((event.time, True, None))
+            self._changes[event.other].append(_Change(event.time, True, since))
         elif (
             event.kind == "server" and event.text.endswith(" is up") and event.other == event.server
         ):
-            self._changes[event.other].append((event.time, False, self._before_process[process]))
+            # Nobody marks a server as down if it restarts quickly, or if the whole pool has
+            # stopped. It may then have been down since the last event before its restart.
+            since = since or self._before_process[process]
+            change = _Change(event.time, False, since, event.reason == ORDERLY)
+            self._changes[event.other].append(change)
             self._before_process[process] = None
         elif event.kind == "server" and event.text.endswith(" is no longer in the pool"):
-            self._changes[event.other].append((event.time, False, None))
+            self._changes[event.other].append(_Change(event.time, False))
             self.removals.append(event.time)
         self.latest_by_server[event.server] = event.time
         self.advance(event.time)
@@ -72,14 +92,12 @@ class OutageLog:
     def find_outages(self, server: str) -> Iterator[Outage]:
         """Yield one server's outages, oldest first."""
         down: datetime | None = None
-        for time, went_down, before in sorted(self._changes.get(server, ()), key=itemgetter(0)):
-            if went_down:
-                down = down or time
+        for change in sorted(self._changes.get(server, ()), key=attrgetter("time")):
+            if change.went_down:
+                down = down or change.since or change.time
                 continue
-            # Nobody marks a server as down if it restarts quickly, or if the whole pool has
-            # stopped. It may then have been down since the last event before its restart.
-            if begins := [each for each in (down, before) if each is not None]:
-                yield Outage(min(time, *begins), time)
+            if begins := [each for each in (down, change.since) if each is not None]:
+                yield Outage(min(change.time, *begins), change.time, change.is_orderly)
             down = None
         if down is not None:
             yield Outage(down)

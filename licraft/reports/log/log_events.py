@@ -76,6 +76,16 @@ class UsageEvent(Struct, gc=False, omit_defaults=True):
     no_demand: bool = False
     limit: SharedLimit | None = None
     requesters: list[DeniedRequester] | None = None
+    other_limits: tuple[SharedLimit, ...] = ()
+    groups: tuple[str, ...] = ()
+    project: str = ""
+    version: str = ""
+    ttl: Annotated[float, Meta(ge=0, le=1e10)] = 0.0
+
+    @property
+    def overdue_s(self) -> float:
+        """How long before this event its checkout, or all checkouts of a server, had expired."""
+        return max(0.0, self.silent - self.ttl) if self.ttl else 0.0
 
     @property
     def changes_running_checkout(self) -> bool:

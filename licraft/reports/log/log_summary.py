@@ -14,7 +14,7 @@ from dataclasses import dataclass
 
 from msgspec import Struct
 
-SUMMARY_VERSION = 5
+SUMMARY_VERSION = 6
 """Increment this whenever the same events would get a different summary, also through a change of
 `UsageEvent`. Stored summaries of any other version are rebuilt.
 """
@@ -53,8 +53,8 @@ class LogSummary(Struct, array_like=True):
     clients: bytes
     """Compressed lines of `[user, host, asker]` in JSON. Column `client` is a line number.
 
-    A line has the further fields of `Requester` if any of them is set. Logs without products or
-    limits therefore need no further columns.
+    A line has the further fields of `Requester` if any of them is set, so that those need no
+    columns.
     """
     grants: Table
     """One row per grant, with the columns `client`, `start`, `duration`, `wait`, `count`,

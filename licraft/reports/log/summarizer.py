@@ -27,7 +27,7 @@ from licraft.schema.events import LINGERING
 DENIAL_DELAY_S = 3.0
 """The delay after which a denial is logged, if no server has granted the request by then."""
 
-_CHANGES = ("moved", "adopted", "offline", "repriced")
+_CHANGES = ("moved", "adopted", "offline", "repriced", "overdue")
 _POOL_EVENTS = ("server", "reclaimed", "license", "missed")
 _NOBODY = LoggedClient()
 _EARLIEST = datetime.min.replace(tzinfo=UTC)
@@ -50,7 +50,11 @@ class Requester(NamedTuple):
     """Whether the request was denied, or had to wait, because of the product's cap."""
     was_blocked: bool = False
     """Whether it was granted after a wait, but did not wait for seats."""
-    limit: SharedLimit | None = None
+    limits: tuple[SharedLimit, ...] = ()
+    group: str = ""
+    """The first of the policy's groups that the client was in, which is charged for its use."""
+    project: str = ""
+    version: str = ""
     site: str = ""
 
 
@@ -148,7 +152,8 @@ def wait_ms(grant: UsageEvent) -> int:
 def describe_requester(event: UsageEvent) -> tuple[object, ...]:
     """Return the fields of an event's `Requester`, without the optional ones if none is set."""
     who = event.client or _NOBODY
-    if event.product is None and event.limit is None and not event.blocked:
+    is_attributed = event.limit or event.groups or event.project or event.version
+    if event.product is None and not is_attributed and not event.blocked:
         return who.user, who.host, event.asker
     has_waited = event.kind == "granted" and event.seconds >= MIN_WAIT_S
     return Requester(
@@ -158,7 +163,10 @@ def describe_requester(event: UsageEvent) -> tuple[object, ...]:
         event.product.feature if event.product else "",
         _is_capped(event),
         has_waited and not wait_ms(event),
-        event.limit,
+        (event.limit, *event.other_limits) if event.limit else (),
+        event.groups[0] if event.groups else "",
+        event.project,
+        event.version,
     )
 
 
@@ -174,6 +182,10 @@ def _split_denial(event: UsageEvent) -> list[UsageEvent]:
             seconds=each.seconds,
             blocked=DENIAL_DELAY_S,  # These seconds include the delay.
             limit=each.limit,
+            other_limits=each.other_limits,
+            groups=each.groups,
+            project=each.project,
+            version=each.version,
         )
         for each in event.requesters or ()
     ] or [event]
@@ -222,9 +234,10 @@ def _pair_events(events: Sequence[UsageEvent], replay_ids: Container[str]) -> _P
         elif kind in END_KINDS:
             last_activity[event.feature] = number
             granted = grants.get(id, -1)
+            is_in_time = kind != "expired" and not event.ttl
             if (
                 granted > reclaim_number
-                and kind != "expired"
+                and is_in_time
                 and id not in ends
                 and (grant := events[granted]).server == event.server
                 and grant.feature == event.feature
@@ -233,7 +246,7 @@ def _pair_events(events: Sequence[UsageEvent], replay_ids: Container[str]) -> _P
             ):
                 ends[id] = event
                 examples[_example_key(grant)] = number
-            elif granted == pool_event_number == -1 and kind != "expired" and id not in early_ends:
+            elif granted == pool_event_number == -1 and is_in_time and id not in early_ends:
                 early_ends.add(id)
             else:
                 irregular.add(id)

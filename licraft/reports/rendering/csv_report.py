@@ -113,6 +113,15 @@ def format_csv(heads: Iterable[str], rows: Iterable[Iterable[object]]) -> str:
     return "\r\n".join(lines) + "\r\n"
 
 
+def encode_csv(text: str, *, is_ascii: bool = True) -> bytes:
+    """Encode a CSV file or its beginning. Pass whether the rest of the file `is_ascii`.
+
+    Excel reads UTF-8 only after a byte order mark. Some scripts do not expect one, so it is left
+    out where it makes no difference.
+    """
+    return text.encode("utf-8" if is_ascii and text.isascii() else "utf-8-sig")
+
+
 def format_csv_row(values: Iterable[object]) -> str:
     """Format one CSV row, including its line ending."""
     return ",".join(map(_format_cell, values)) + "\r\n"

@@ -37,8 +37,9 @@ class EventGossip:
     def __init__(self, context: ServerContext, events: EventStream) -> None:
         self._context = context
         self._events = events
-        self._last_sent: dict[str, int] = {}
+        self._last_sent = dict.fromkeys(context.state.servers.keys() - {context.name}, events.count)
         """For each peer, the number of the last event that was sent to it."""
+        self._is_closed = False
         self._sends: dict[str, IntervalTimer] = defaultdict(lambda: IntervalTimer(PAUSE_S, 0.0))
         self._last_received: dict[str, tuple[str, int]] = {}
         """For each peer: the ID prefix of its current process, and the number of its last received
@@ -72,6 +73,10 @@ class EventGossip:
         if sends:
             await asyncio.wait(sends, timeout=_FLUSH_TIMEOUT_S)
 
+    def close(self) -> None:
+        """Accept no more events, so that the peers send them to this server's next process."""
+        self._is_closed = True
+
     async def _send_batch(self, server: str, after: int) -> None:
         me = self._events.server
         try:
@@ -87,6 +92,8 @@ class EventGossip:
 
     def receive_batch(self, server: str, lines: list[bytes]) -> None:
         """Add a peer's events to the stream. Raises MsgspecError if the message is malformed."""
+        if self._is_closed:
+            raise PeerUnreachable(f"{self._events.server} is stopping")
         for line in lines:
             event = _decode_event(line)
             start, _, made = event.id.rpartition(".")

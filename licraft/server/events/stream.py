@@ -8,10 +8,11 @@ Subscribers have no buffers of their own, only a position (`StreamCursor`) in th
 """
 
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from copy import copy
 from datetime import UTC, datetime
 from itertools import islice
+from math import inf
 from typing import Any
 
 import msgspec
@@ -24,7 +25,7 @@ from licraft.core.site_records.sites import SITE_ID_PREFIX
 from licraft.schema.audit import AuditChange
 from licraft.schema.checkouts import ClientInfo, FeatureCount
 from licraft.schema.demand import Attribution
-from licraft.schema.events import EventKind, PoolEvent, SeatChange
+from licraft.schema.events import LINGERING, EventKind, PoolEvent, SeatChange
 from licraft.schema.public_client_ids import public_client_info
 from licraft.server.consensus.background_tasks import IntervalTimer
 from licraft.server.seats.token_fields import TokenFields
@@ -44,6 +45,11 @@ _MAX_CHUNK_SIZE = 5_000
 _MAX_SKIPPED_IDS = 100_000
 _APPLY_LAG_S = 0.05
 """How much earlier than this server a peer may apply a log entry, in a healthy pool."""
+
+_EXPIRY_DELAY_S = 1.0
+"""A checkout that ends this soon after its timeout has ended in time."""
+_RESTORE_S = 0.1
+"""The ledger's heartbeat times are this exact."""
 
 _encode = msgspec.json.Encoder().encode
 
@@ -117,6 +123,9 @@ class EventStream:
         """Callbacks that are invoked with each event as it is added to the stream."""
         self.attribute_checkout: Callable[[TokenFields], Attribution] = lambda _: {}
         """A hook that returns the limits, groups, project and version of a checkout."""
+        self.find_timeout_s: Callable[[], float] = lambda: inf
+        """A hook that returns after how long without a heartbeat a checkout expires."""
+        self._up_s = self._downtime_s = -inf
 
     @property
     def has_backlog(self) -> bool:
@@ -178,6 +187,18 @@ class EventStream:
         self.backlog[f"={self._repricings}"] = _BacklogEntry(
             EventKind.REPRICED, at_s, copy(checkout), 0.0, previous=previous
         )
+
+    def record_handover(self, checkout: LedgerCheckout) -> None:
+        """Queue an event if a checkout has expired, which its next server could not know."""
+        now = self._clock.wall()
+        entry = _BacklogEntry(EventKind.OVERDUE, now, copy(checkout), now - checkout.granted_at_s)
+        if self._measure_silence(entry):
+            self.backlog["!" + checkout.id] = entry
+
+    def record_downtime(self, seconds: float) -> None:
+        """Note that this server has just restored its checkouts, after `seconds` out of service."""
+        self._up_s = self._clock.now()
+        self._downtime_s = seconds
 
     def set_end_reason(self, id: str, reason: str) -> None:
         """Record why a checkout has just ended, in its event that has not been emitted yet."""
@@ -255,6 +276,11 @@ class EventStream:
             fields = decode_trusted_token(checkout.token)
             about = checkout.feature, checkout.units, checkout.id, public_client_info(fields.client)
             more = noted.reason, "", "", _round_duration(noted.seconds)
+            details: Mapping[str, Any] = (
+                self.attribute_checkout(fields)
+                if noted.kind is EventKind.GRANTED
+                else self._measure_silence(noted)
+            )
             self._create_event(
                 noted.kind,
                 noted.at_s,
@@ -265,18 +291,28 @@ class EventStream:
                 previous=noted.previous,
                 at_cap=noted.at_cap,
                 blocked=noted.blocked_s and _round_duration(noted.blocked_s),
-                silent=self._measure_silence(noted) if noted.kind is EventKind.EXPIRED else 0.0,
-                **(self.attribute_checkout(fields) if noted.kind is EventKind.GRANTED else {}),
+                **details,
             )
         if not oldest:
             oldest.clear()  # Shrink the table, or Python would keep scanning its deleted slots.
             if self._older_backlog:
                 self._older_backlog.popleft()
 
-    def _measure_silence(self, expiry: _BacklogEntry) -> float:
-        """Return how long a checkout had been without a heartbeat when it expired."""
-        queued_s = self._clock.wall() - expiry.at_s
-        return _round_duration(self._clock.now() - queued_s - expiry.checkout.heard_s)
+    def _measure_silence(self, end: _BacklogEntry) -> dict[str, float]:
+        """Return the fields that say whether a checkout had expired before it ended, and when.
+
+        After an outage, a client may check in or replace a checkout that it has long stopped using.
+        """
+        if end.seconds < _EXPIRY_DELAY_S and end.kind is not EventKind.EXPIRED:
+            return {}  # This includes every repricing.
+        heard_s = end.checkout.heard_s
+        has_holder = not end.checkout.id.startswith(LINGERING)
+        if self._up_s - _RESTORE_S <= heard_s <= self._up_s and has_holder:
+            heard_s -= self._downtime_s  # After a reboot, the ledger has only an upper bound.
+        silent_s = min(end.seconds, self._clock.now() - (self._clock.wall() - end.at_s) - heard_s)
+        if silent_s > (timeout_s := self.find_timeout_s()) + _EXPIRY_DELAY_S and has_holder:
+            return {"silent": _round_duration(silent_s), "ttl": _round_duration(timeout_s)}
+        return {"silent": _round_duration(silent_s)} if end.kind is EventKind.EXPIRED else {}
 
     def _create_event(self, kind: EventKind, at_s: float, *rest: Any, **named: Any) -> PoolEvent:
         self._emitted_count += 1

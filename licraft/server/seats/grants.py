@@ -85,7 +85,6 @@ class GrantManager:
         # `start_incarnation` marks its checkouts as lost.
         self._loaded_ledger = _EMPTY_LEDGER
         self._is_loaded_ledger_complete = False
-        self._loaded_s = float("-inf")
         self.ledger = CheckoutLedger()
         self.takeover_locks = TakeoverLocks()
         self.wait_queue = WaitQueue(server, replicated, clock, self.serve_queue)
@@ -561,8 +560,6 @@ class GrantManager:
                 ended[checkout.id] = reason
                 continue
             self.tombstones.mark_lost(checkout.id)
-            # Usage reports take a heartbeat at the restart to mean that the real one is unknown.
-            checkout.heard_s = max(checkout.heard_s, self._loaded_s)
             if is_step_checkout(checkout.id):
                 heard_s = checkout.heard_s
                 self.ledger.grant(checkout, now)
@@ -635,7 +632,9 @@ class GrantManager:
         Its seats stay in use until `complete_handover` or `abort_handover`.
         """
         self.before_handover(id)
-        return self.ledger.begin_handover(id)
+        if (checkout := self.ledger.begin_handover(id)) is not None:
+            self._events.record_handover(checkout)
+        return checkout
 
     def complete_handover(self, id: str) -> None:
         """Remove a checkout from the ledger because another server has taken it over.
@@ -756,7 +755,6 @@ class GrantManager:
         checkouts may be missing.
         """
         if not self.incarnation:
-            self._loaded_s = self._clock.now()
             missed_moves = saved_ledger is None and self._loaded_ledger.moved_index < moved_index
             was_recovering = self._loaded_ledger.lost_renewed_s is not None
             is_missing_checkouts = missed_moves or was_recovering

@@ -1,6 +1,8 @@
 """Listing and counting of waiting requests, shared by all views so that they agree."""
 
 from collections import Counter
+from collections.abc import Mapping
+from zlib import crc32
 
 from licraft.core.pool.state import PoolState
 from licraft.core.seats.wait_queue import WAIT_OPTIONS_SINCE, WaitCounts
@@ -8,6 +10,9 @@ from licraft.schema.queue import NON_COMPETING_REASONS, WaitReason
 from licraft.server.seats.feature_queue import FeatureQueue
 from licraft.server.seats.wait_queue import WaitQueue
 from licraft.server.seats.waiters import Waiter
+
+_MAX_REPORTED_KINDS = 100
+"""Beyond this, a server applies the limits to its own requests, to keep its lease renewal small."""
 
 
 def visible_waiters(queue: FeatureQueue | None) -> list[Waiter]:
@@ -38,22 +43,47 @@ def _is_blocked(waiter: Waiter) -> bool:
     return waiter.condition.blocker is not None
 
 
-def local_wait_counts(queue: FeatureQueue | None, *, with_options: bool) -> WaitCounts:
+def local_wait_counts(queue: FeatureQueue | None, used: Mapping[str, int]) -> WaitCounts:
     """Count the requests that are waiting for one feature on this server, by wait reason.
 
-    `with_options` appends the options that requests for seats need to their reason, one per line.
+    The reason of requests for seats is followed by each of their `WaitCondition.limits` after a
+    tab, and their options on further lines. `used` has the seats in use under each limit.
     """
     counts: WaitCounts = {}
     kinds = Counter(
         [
-            (waiter.wait_reason, waiter.condition.count, _list_options(waiter))
-            for waiter in visible_waiters(queue)
+            (each.wait_reason, each.condition.count, _list_options(each), each.condition.limits)
+            for each in visible_waiters(queue)
         ]
     )
-    for (reason, size, options), requests in kinds.items():
-        lines = sorted(set(options)) if with_options and reason is WaitReason.SEATS else ()
-        _add_to_counts(counts, "\n".join((reason.value, *lines)), requests, requests * size)
+    for (reason, size, options, limits), requests in kinds.items():
+        key = reason.value
+        if reason is WaitReason.SEATS:
+            for limit in limits:
+                name = crc32(limit.key.encode())  # It is shorter, and does not show a user's name.
+                key += f"\t{name} {limit.seats - used.get(limit.key, 0)} {limit.needed}"
+            key = "\n".join((key, *sorted(set(options))))
+        _add_to_counts(counts, key, requests, requests * size)
     return counts
+
+
+def _apply_limits(counts: WaitCounts, *, with_options: bool) -> WaitCounts:
+    """Count the requests for seats that are beyond one of their limits as waiting for that."""
+    result: WaitCounts = {}
+    taken = Counter[int]()
+    for key, (requests, seats) in sorted(counts.items()):
+        head, *options = key.split("\n")
+        reason, *texts = head.split("\t")
+        limits = [[*map(int, text.split())] for text in texts]
+        fit = min([requests, *(max(0, room - taken[name]) // n for name, room, n in limits)])
+        taken.update({name: needed * fit for name, _, needed in limits})
+        wanted = seats * fit // requests
+        if fit:
+            lines = options if with_options else ()
+            _add_to_counts(result, "\n".join((reason, *lines)), fit, wanted)
+        if fit < requests:
+            _add_to_counts(result, WaitReason.LIMIT.value, requests - fit, seats - wanted)
+    return result
 
 
 def _list_options(waiter: Waiter) -> tuple[str, ...]:
@@ -63,15 +93,17 @@ def _list_options(waiter: Waiter) -> tuple[str, ...]:
     return tuple(request.options)
 
 
-def wait_counts_by_feature(wait_queue: WaitQueue) -> dict[str, WaitCounts]:
+def wait_counts_by_feature(state: PoolState, wait_queue: WaitQueue) -> dict[str, WaitCounts]:
     """Count this server's waiting requests by feature, for reporting with its lease renewal."""
-    return {
-        queue.feature: local_wait_counts(
-            queue, with_options=wait_queue.state_version >= WAIT_OPTIONS_SINCE
-        )
-        for queue in wait_queue.busy_queues()
-        if queue.waiters
-    }
+    has_details = state.version >= WAIT_OPTIONS_SINCE
+    found = {}
+    for queue in wait_queue.busy_queues():
+        if counts := local_wait_counts(queue, state.quotas.counts):
+            is_exact = has_details and len(counts) <= _MAX_REPORTED_KINDS
+            found[queue.feature] = (
+                counts if is_exact else _apply_limits(counts, with_options=has_details)
+            )
+    return found
 
 
 def pool_wait_counts(
@@ -86,13 +118,12 @@ def pool_wait_counts(
 
     The counts are exact for `server`, and as last reported for its peers.
     """
-    counts = local_wait_counts(wait_queue.queues.get(feature), with_options=with_options)
+    counts = local_wait_counts(wait_queue.queues.get(feature), state.quotas.counts)
     for other in state.servers.values():
         if other.waiting and other.name != server:
             for key, (requests, seats) in other.waiting.get(feature, {}).items():
-                reason = key if with_options else key.partition("\n")[0]
-                _add_to_counts(counts, reason, requests, seats)
-    return counts
+                _add_to_counts(counts, key, requests, seats)
+    return _apply_limits(counts, with_options=with_options) if counts else counts
 
 
 def wanted_seats(counts: WaitCounts) -> int:

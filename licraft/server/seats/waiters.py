@@ -27,6 +27,15 @@ _order = attrgetter("order")
 
 
 @dataclass(frozen=True, slots=True)
+class PendingLimit:
+    """A policy limit of `seats`, of which a waiting request will take `needed`."""
+
+    key: str
+    seats: int
+    needed: int
+
+
+@dataclass(frozen=True, slots=True)
 class WaitCondition:
     """What a queued request is currently waiting for."""
 
@@ -66,6 +75,8 @@ class WaitCondition:
     """What a starving request keeps meanwhile (see `wait_history`): the quotas of each of these,
     and the seats of those that have no blocker.
     """
+    limits: tuple[PendingLimit, ...] = field(default=(), compare=False)
+    """The limits in which it keeps no room while it waits for seats that are not reserved."""
 
     def seats_of(self, quota: str) -> int:
         """Return how much the request needs of a quota, which may be one of its product's."""

@@ -34,7 +34,7 @@ COPIED_KINDS = frozenset(
         *(EventKind.GRANTED, EventKind.RETURNED, EventKind.EXPIRED, EventKind.REVOKED),
         *(EventKind.REPRICED, EventKind.MOVED, EventKind.ADOPTED, EventKind.OFFLINE),
         *(EventKind.DENIED, EventKind.SUMMED, EventKind.SERVER, EventKind.RECLAIMED),
-        EventKind.MISSED,
+        *(EventKind.MISSED, EventKind.OVERDUE),
     }
 )
 """The events that reports need. A site's `license` events say nothing about the real license."""

@@ -266,8 +266,9 @@ def _application_key(event: PoolEvent) -> _ApplicationKey:
 
 def _attributed_key(grant: PoolEvent) -> _ApplicationKey:
     """Return the key with the fields that reports total by, which a checkin does not have."""
-    key = _application_key(grant)
-    return key._replace(groups=grant.groups, project=grant.project, version=grant.version)
+    return _ApplicationKey(
+        *_application_key(grant)[:-3], grant.groups, grant.project, grant.version
+    )
 
 
 def _timestamp_ms(event: PoolEvent) -> int:

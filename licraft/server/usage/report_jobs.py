@@ -29,6 +29,8 @@ class ReportDateRange(msgspec.Struct, frozen=True):
     """The single day for which denials are listed, or None to list the denials of all days."""
     site: str = ""
     """The only site to report on, or `OWN_USAGE`."""
+    by: str = ""
+    """The field by which to break usage down, instead of by site."""
 
 
 class ReportJob(msgspec.Struct, tag=True):

@@ -102,6 +102,45 @@ async def test_a_full_pool_has_demand_only_up_to_the_limit(wait_s, rule):
         assert (await report(pool, 0.0, is_anonymous=True)).enough["100"] == 4
 
 
+@pytest.mark.parametrize("wait_s", [0.0, 300.0])
+async def test_demand_is_within_all_limits(wait_s):
+    """Bob has the 2 seats. Ann may have 2 more and Eve 2, but all of them together only 5."""
+    async with InProcessPool(1, ttl_s=600.0) as pool:
+        await install(pool, 2, LIMIT, "- {limit: cad, for: everyone, together: 5}\n")
+        jobs = (
+            later(1.0, run_job(pool, user, n, 2.0, wait_s))
+            for user in ("ann", "eve")
+            for n in range(4)
+        )
+        await finish(pool, run_job(pool, "bob", 0, 12.0, count=2), *jobs)
+        assert (await report(pool)).enough["100"] == 5
+
+
+@pytest.mark.parametrize("servers", [1, 3])
+async def test_queue_wants_only_the_seats_within_the_limits_beside_a_reservation(servers):
+    async with InProcessPool(servers, ttl_s=600.0) as pool:
+        reserve = "- {reserve: cad, for: user bob, seats: 1}\n"
+        await install(pool, 2, LIMIT, reserve, "- {limit: cad, for: everyone, together: 6}\n")
+
+        async def check(expected):
+            for name in pool.names:
+                view = pool.server(name).admin.views.get_feature("cad")
+                assert (view.wanted, view.waiting_for) == (expected["seats"], expected)
+
+        def submit(user, count):
+            places = ([pool.names[n % servers]] for n in range(count))
+            return [run_job(pool, user, n, 1.0, servers=at) for n, at in enumerate(places)]
+
+        await finish(
+            pool,
+            run_job(pool, "bob", 0, 12.0, count=2),
+            *(later(1.0, job) for job in submit("ann", 5)),
+            later(5.0, check({"seats": 2, "limit": 3})),
+            *(later(6.0, job) for job in submit("eve", 2) + submit("joe", 2)),
+            later(10.0, check({"seats": 4, "limit": 5})),
+        )
+
+
 async def test_queue_wants_only_the_seats_within_the_limit():
     async with InProcessPool(1, ttl_s=600.0) as pool:
         await install(pool, 2, LIMIT)

@@ -33,6 +33,8 @@ from licraft.server.admin.views import usage_reports
 from licraft.testing import InProcessPool, PriceCode
 
 TTL_S = 20.0
+RENEWAL_AGE_S = 1.0
+"""The mean age of a server's last lease renewal, whose time is in whole seconds."""
 
 
 @pytest.fixture(autouse=True)
@@ -151,27 +153,72 @@ async def test_a_program_that_is_lost_with_its_server_counts_until_that_went_dow
         began_s = pool.now()
         await pool.advance(5.0)
         pool.crash("beta")
+        used_s = pool.now() - began_s - RENEWAL_AGE_S
         await wait_until_marked_down(pool, "beta")
-        used_s = pool.now() - began_s
         gaps = "server_down", "server_unreachable", "checkouts_estimated"
-        await assert_usage(pool, 4, 4 * used_s, gaps)
+        await assert_usage(pool, 4, 4 * used_s, gaps, RENEWAL_AGE_S)
         await pool.until(lambda: pool.server("alpha").state.servers["beta"].reclaimed)
-        await assert_usage(pool, 4, 4 * used_s, gaps)
+        await assert_usage(pool, 4, 4 * used_s, gaps, RENEWAL_AGE_S)
 
 
-@pytest.mark.parametrize("reboot", [False, True])
-async def test_the_time_in_which_the_whole_pool_was_off_is_not_counted(reboot):
+@pytest.mark.parametrize("ending", ["none", "checkin", "replaced"])
+@pytest.mark.parametrize("outage", ["kill", "reboot", "power failure"])
+async def test_the_time_in_which_the_whole_pool_was_off_is_not_counted(outage, ending):
     async with InProcessPool(1, ttl_s=TTL_S) as pool:
         await pool.install({"cad": 30})
-        await must_checkout(pool, "alpha", 4)
+        token = await must_checkout(pool, "alpha", 20)
         await pool.advance(5.0)
-        await pool.install({"cad": 31})  # The last event before the outage.
+        await send_one_heartbeat(pool, "alpha", token)
         await pool.advance(3.0)
-        pool.crash("alpha")
+        await pool.stop("alpha") if outage == "reboot" else pool.crash("alpha")
         await pool.advance(100.0)
-        pool.start("alpha", reboot=reboot)
+        pool.start("alpha", reboot=outage != "kill")
+        await pool.until(pool.server("alpha").lease.may_grant)
+        if ending == "replaced":
+            request = CheckoutRequest("cad", 1, instead_of=token, wait=2 * TTL_S)
+            token = (await pool.checkout("alpha", request))[1].token
+        if ending != "none":
+            await pool.checkin("alpha", token)
         await pool.advance(TTL_S + 10)
-        await assert_usage(pool, 4, 4 * 5, ["server_down", "checkouts_estimated"])
+        # A reboot loses the time of the last heartbeat, so the last lease renewal stands in for it.
+        heard_s = 5.0 if outage == "kill" else 8.0 - RENEWAL_AGE_S
+        gaps = {"server_down"} if outage != "reboot" else set()
+        gaps |= {"checkouts_estimated"} if outage != "kill" else set()
+        await assert_usage(pool, 20, 20 * heard_s, gaps, 0.5 if outage == "kill" else RENEWAL_AGE_S)
+        used_s = (await report_usage(pool, "alpha")).seat_hours * 3600 / 20
+        assert 5.0 <= used_s <= heard_s + TTL_S + pool.lease_s + 2
+
+
+async def test_orderly_restarts_leave_no_gap():
+    async with InProcessPool(ttl_s=TTL_S, raft=True) as pool:
+        await pool.install({"cad": 30})
+        used_s = 0.0
+        for name in pool.names * 2:
+            await pool.stop(name)
+            await pool.until(pool.serving)
+            other = pool.running[0]
+            token = await must_checkout(pool, other, 1)
+            await pool.advance(2.0)
+            await pool.checkin(other, token)
+            used_s += 2.0
+            pool.start(name)
+            await pool.advance(8.0)
+        await assert_usage(pool, 1, used_s)
+
+
+async def test_a_statement_gives_the_versions_that_ran_but_no_free_text():
+    async with InProcessPool(1, ttl_s=TTL_S) as pool:
+        await pool.install({"cad": 30})
+        versions = {"R2026a": 5, "2025 SP1": 4, "2.0 built by ann": 2, "ann": 1, None: 1}
+        requests = (CheckoutRequest("cad", count, version=name) for name, count in versions.items())
+        seats = [(await pool.checkout("alpha", request))[1] for request in requests]
+        await pool.advance(18.0)
+        for seat in seats:
+            await pool.checkin("alpha", seat.token)
+        (use,) = (await get_statement(pool)).features
+        found = {row.version: row.seat_hours for row in use.versions}
+        assert found == {"R2026a": 0.025, "2025 SP1": 0.02, "other": 0.015, "": 0.005}
+        assert use.seat_hours == 0.065
 
 
 async def test_use_above_the_license_follows_its_changes_and_has_no_names():

@@ -175,7 +175,9 @@ def test_gaps_and_the_start_of_the_log_are_reported(log, tmp_path):
 def test_names_stay_text_in_every_format(log):
     name = '=1+1,"Jö"\n\x1b[2J\u202e'
     source = log(event("14:00", "granted", "a", user=name))
-    (row,) = csv.DictReader(io.StringIO(run(*source, "--csv").stdout))
+    text = run(*source, "--csv").stdout
+    assert text[0] == "\ufeff"  # Without it, Excel garbles the name.
+    (row,) = csv.DictReader(io.StringIO(text[1:]))
     assert (row["user"], row["end"]) == ('\'=1+1,"Jö"  [2J ', "")
     as_json = run(*source, "--json").stdout
     (fields,) = json.loads(as_json)["checkouts"]

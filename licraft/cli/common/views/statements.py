@@ -12,6 +12,7 @@ from licraft.schema.usage_statement import (
     LicensedPeriod,
     StatementFeature,
     StatementProduct,
+    StatementVersion,
     UsageStatement,
 )
 from licraft.util.file_kinds import FileKind
@@ -32,6 +33,11 @@ _PRODUCT_COLUMNS: Columns[tuple[str, StatementProduct]] = {
     "SEAT-HOURS": lambda row: row[1].seat_hours,
     "UNIT-HOURS": lambda row: row[1].unit_hours,
 }
+_VERSION_COLUMNS: Columns[tuple[str, StatementVersion]] = {
+    "FEATURE": lambda row: row[0],
+    "VERSION": lambda row: f"{row[1].product} {row[1].version or '-'}".lstrip(),
+    "SEAT-HOURS": lambda row: row[1].seat_hours,
+}
 
 
 def read_statement_file(path: Path | str) -> list[VerifiedStatement]:
@@ -50,6 +56,10 @@ def print_statement(statement: UsageStatement) -> None:
     if products := [(use.feature, row) for use in statement.features for row in use.products]:
         click.echo()
         print_table(_PRODUCT_COLUMNS, products)
+    if versions := [(use.feature, row) for use in statement.features for row in use.versions or ()]:
+        click.echo()
+        columns_by_version = {name_heading(n, in_units): get for n, get in _VERSION_COLUMNS.items()}
+        print_table(columns_by_version, versions)
     click.echo("\nGaps (UTC):" if statement.gaps else "\nNo gaps.")
     for gap in statement.gaps:
         times = dict.fromkeys(time[:16].replace("T", " ") for time in (gap.begin, gap.end))

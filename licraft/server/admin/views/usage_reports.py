@@ -28,7 +28,7 @@ from licraft.licensing.keys import VendorPublicKey
 from licraft.licensing.statements import sign_statement
 from licraft.reports.log.log_events import CurrentCheckouts
 from licraft.reports.log.log_summary import SINGLE_THREADED_NUMPY
-from licraft.reports.model.periods import EARLIEST_DATE, default_first_day
+from licraft.reports.model.periods import EARLIEST_DATE, default_first_day, period_end
 from licraft.reports.numpy_support import find_cpu_problem
 from licraft.schema.checkouts import AuthorizationList
 from licraft.schema.events import EventKind
@@ -222,7 +222,8 @@ class UsageReportService:
             return Problem(404, DenialCode.NOT_FOUND, f"this pool has no site {site}", field="site")
         # At a site, the sequence number changes with every change of the lease.
         sequence = 0 if state.uplink else state.license.sequence
-        return await self._await_report((msgspec.structs.replace(days, site=site), sequence))
+        days = msgspec.structs.replace(days, site=site, by=parameters.get("by", ""))
+        return await self._await_report((days, sequence))
 
     async def list_site_logs(self) -> AsyncIterator[bytes]:
         """Yield a `SiteUsageLog` as a line of JSON for each site, including removed ones."""
@@ -449,6 +450,8 @@ class UsageReportService:
         foreign.difference_update(*(each.features for each in readers))
         for use in usage.features:  # Another vendor's product may be paid with these units.
             use.products = [each for each in use.products if each.product not in foreign]
+            if use.versions:
+                use.versions = [each for each in use.versions if each.product not in foreign]
         key = PoolKey(state.secret)
         statement = UsageStatement(
             STATEMENT_VERSION,
@@ -543,7 +546,7 @@ def parse_date_range(parameters: Mapping[str, str], now_s: float) -> ReportDateR
     if span:
         return _invalid_parameter_error("span", "give either `span`, or `from` and `to`")
     last = min(given.get("to", today), today)
-    first = given.get("from") or default_first_day(datetime(last.year, last.month, last.day), "")
+    first = given.get("from") or default_first_day(period_end(last, now, zone), "")
     if first > last:
         return _invalid_parameter_error("from", f"the start must be {last} or earlier")
     return ReportDateRange(first, last, name, None)

@@ -455,6 +455,7 @@ class WaitEvaluator:
         quota_check: QuotaCheckResult,
     ) -> WaitCondition:
         """Build the condition for waiting in the queue of `request`'s feature."""
+        limits = quota_check.limits
         if len(plans) > 1 or (quota_check.blocker is not None and _has_several_quotas(plans[0][1])):
             kind = LOCAL_PREFIX + repr([_equivalence_key(*each) for each in plans])
             ahead = self._grants.wait_queue.quota_waiters.seats_ahead(
@@ -477,6 +478,7 @@ class WaitEvaluator:
             self._may_overtake_in_queue(request),
             request.product,
             request.member.group if request.member else "",
+            limits=limits,
         )
 
     def _sharing_and_linger_groups(

@@ -325,18 +325,20 @@ class PolicyEvaluator:
 
     def attribute_request(self, client: ClientInfo | None, version: str | None) -> Attribution:
         """Return the groups, the project and the version under which a request is logged."""
-        groups: tuple[str, ...] | None = ()
-        if self.current.groups.names:
-            key = _make_cache_key("", client)
-            groups = self._groups_cache.get(key)
-            if groups is None:
-                if len(self._groups_cache) >= MAX_CACHED_DECISIONS:
-                    self._groups_cache.clear()
-                found = self.current.groups.find_groups(self._make_policy_client(key))
-                groups = tuple(name[:MAX_NAME] for name in found[:_MAX_LOGGED])
-                self._groups_cache[key] = groups
+        groups = self._find_groups(_make_cache_key("", client))
         project = (client or ANONYMOUS_CLIENT).project
-        return {"groups": groups or (), "project": project or "", "version": version or ""}
+        return {"groups": groups, "project": project or "", "version": version or ""}
+
+    def _find_groups(self, key: _CacheKey) -> tuple[str, ...]:
+        if not self.current.groups.names:
+            return ()
+        groups = self._groups_cache.get(key)
+        if groups is None:
+            if len(self._groups_cache) >= MAX_CACHED_DECISIONS:
+                self._groups_cache.clear()
+            found = self.current.groups.find_groups(self._make_policy_client(key))
+            groups = self._groups_cache[key] = tuple(n[:MAX_NAME] for n in found[:_MAX_LOGGED])
+        return groups
 
     def find_limits(
         self, feature: str, count: int, client: ClientInfo | None, product: Product | None
@@ -354,17 +356,20 @@ class PolicyEvaluator:
 
     def attribute_checkout(self, fields: TokenFields) -> Attribution:
         """Return what a checkout counts against. Its client's address may be unknown."""
-        if not self.current.groups.names and "limit" not in self.current.rule_types:
-            return {"project": fields.project, "version": fields.app_version}
-        token = CLIENT_ADDRESS.set(fields.address)
-        try:
-            client = fields.client_info
-            found = self.attribute_request(client, fields.app_version)
-            if fields.address or not self._has_limits_by_address:
+        who = fields.client
+        address = fields.address
+        project = fields.project
+        key = "", who.user, who.host, address, project, who.app, fields.display
+        groups = self._find_groups(key)
+        found: Attribution = {"groups": groups, "project": project, "version": fields.app_version}
+        if "limit" in self.current.rule_types and (address or not self._has_limits_by_address):
+            token = CLIENT_ADDRESS.set(address)
+            try:
+                client = fields.client_info
                 found.update(self.find_limits(fields.feature, fields.count, client, fields.product))
-            return found
-        finally:
-            CLIENT_ADDRESS.reset(token)
+            finally:
+                CLIENT_ADDRESS.reset(token)
+        return found
 
     def quota_demand(
         self, feature: str, client: ClientInfo | None, product: str = ""

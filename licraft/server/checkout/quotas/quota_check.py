@@ -55,7 +55,7 @@ from licraft.server.seats.quota_waiters import (
     limit_quota_name,
     version_quota_name,
 )
-from licraft.server.seats.waiters import QueueOrder
+from licraft.server.seats.waiters import PendingLimit, QueueOrder
 
 _LEASED = (QuotaKind.VERSION, QuotaKind.PROOFS, QuotaKind.TERMS)
 """The kinds of quotas that grow with a site's lease."""
@@ -81,6 +81,7 @@ class QuotaCheckResult:
     """Whether the blocker is a product's cap or price table, which usage reports need to know."""
     need: str = ""
     """The name of the quota that blocks the request (see `wait_history`)."""
+    limits: tuple[PendingLimit, ...] = ()
 
 
 @dataclass(slots=True)
@@ -540,7 +541,13 @@ class QuotaChecker:
             return QuotaCheckResult(tuple(names))
         unused = in_service - sum(quotas.counts.get(key, 0) for key, _ in reserved)
         reason = WaitReason.RESERVATION if count <= unused and quota.is_short else WaitReason.SEATS
-        return QuotaCheckResult(tuple(names), (own, count, overtakes), reason, need=own)
+        limits = tuple(
+            PendingLimit(each.key, each.limit, each.needed)
+            for each in part.quotas.values()
+            if each.kind in (QuotaKind.LIMIT, QuotaKind.PRODUCT_LIMIT) and each.needed > 0
+        )
+        blocker = own, count, overtakes
+        return QuotaCheckResult(tuple(names), blocker, reason, need=own, limits=limits)
 
 
 def deny_for_earlier_requests(request: SeatRequest) -> Problem:
