@@ -117,7 +117,7 @@ class ReferencePool:
                 self.licensed[code.feature] += code.count
 
     def checkout(self, user: str, host: str, feature: str, seats: int) -> Use | None:
-        """Take the first alternative that fits, in the order of docs/reference/products.rst."""
+        """Take the first alternative that fits, in the order of docs/sell/tokens.rst."""
         offers = [code for code in self.codes if code.feature == feature]
 
         def rank(code):
