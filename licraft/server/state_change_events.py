@@ -42,7 +42,6 @@ from licraft.server.context import ServerContext
 from licraft.server.events.audit_text import describe_record
 from licraft.server.events.stream import EventStream, product_view
 from licraft.server.events.transfers import describe_transfer
-from licraft.server.seats.tokens import decode_trusted_token
 from licraft.server.usage.write_off_events import WriteOffRecovery
 from licraft.util.plurals import format_count
 
@@ -191,7 +190,6 @@ class ChangeEventEmitter:
             case CheckoutMoved(server=server, issuer="") if server == self._context.name:
                 # A job step received seats from its job's booking.
                 step = self._find_checkout(event.id)
-                fields = step and decode_trusted_token(step.token)
                 self._events.emit(
                     EventKind.GRANTED,
                     feature=event.feature,
@@ -199,7 +197,7 @@ class ChangeEventEmitter:
                     checkout=event.id,
                     client=public_client_info(event.client),
                     product=product_view(event.product),
-                    **(self._events.attribute_checkout(fields) if fields else {}),
+                    **(self._events.attribute_checkout(step)[1] if step else {}),
                 )
             case CheckoutMoved(server=server, has_moved=True) if server == self._context.name:
                 claim = self._context.state.quotas.claims.get(event.id)

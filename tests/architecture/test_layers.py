@@ -49,6 +49,7 @@ MAY_IMPORT: dict[str, tuple[str, ...]] = {
     "reports": (
         "core.licenses.license",
         "core.licenses.named_users",
+        "core.product_version",
         "core.seats.pool_held_seats",
         "schema",
         "util",

@@ -28,8 +28,6 @@ from licraft.schema.demand import Attribution
 from licraft.schema.events import LINGERING, EventKind, PoolEvent, SeatChange
 from licraft.schema.public_client_ids import public_client_info
 from licraft.server.consensus.background_tasks import IntervalTimer
-from licraft.server.seats.token_fields import TokenFields
-from licraft.server.seats.tokens import decode_trusted_token
 from licraft.util.clock import Clock
 
 MAX_RETAINED = 20_000
@@ -121,8 +119,10 @@ class EventStream:
         """The ID of the latest event from each server."""
         self.listeners: list[Callable[[StoredEvent], None]] = []
         """Callbacks that are invoked with each event as it is added to the stream."""
-        self.attribute_checkout: Callable[[TokenFields], Attribution] = lambda _: {}
-        """A hook that returns the limits, groups, project and version of a checkout."""
+        self.attribute_checkout: Callable[[LedgerCheckout], tuple[ClientIdentity, Attribution]] = (
+            lambda checkout: (checkout.client, {})
+        )
+        """A hook that returns a checkout's client, and its limits, groups, project and version."""
         self.find_timeout_s: Callable[[], float] = lambda: inf
         """A hook that returns after how long without a heartbeat a checkout expires."""
         self._up_s = self._downtime_s = -inf
@@ -273,14 +273,14 @@ class EventStream:
             checkout = noted.checkout
             if checkout.id.startswith(SITE_ID_PREFIX):
                 continue  # It gathers seats for a site, which reports their use itself.
-            fields = decode_trusted_token(checkout.token)
-            about = checkout.feature, checkout.units, checkout.id, public_client_info(fields.client)
+            details: Mapping[str, Any]
+            if noted.kind is EventKind.GRANTED:
+                client, details = self.attribute_checkout(checkout)
+            else:
+                client = checkout.client
+                details = self._measure_silence(noted)
+            about = checkout.feature, checkout.units, checkout.id, public_client_info(client)
             more = noted.reason, "", "", _round_duration(noted.seconds)
-            details: Mapping[str, Any] = (
-                self.attribute_checkout(fields)
-                if noted.kind is EventKind.GRANTED
-                else self._measure_silence(noted)
-            )
             self._create_event(
                 noted.kind,
                 noted.at_s,

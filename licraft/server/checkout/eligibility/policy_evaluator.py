@@ -9,11 +9,13 @@ from datetime import datetime, tzinfo
 
 from msgspec import UnsetType
 
+from licraft.core.client_identity import ClientIdentity
 from licraft.core.command_outcomes import DenialCode
 from licraft.core.licenses.license import NO_LICENSE
 from licraft.core.pool.policy import NO_POLICY
 from licraft.core.prices import Product
 from licraft.core.product_version import count_too_old_versions
+from licraft.core.seats.ledger import LedgerCheckout
 from licraft.core.seats.pool_held_seats import is_step_checkout
 from licraft.errors import TextError
 from licraft.policies.ldap_membership import LdapMembership
@@ -35,6 +37,7 @@ from licraft.server.consensus.replicated_state import ReplicatedState
 from licraft.server.consensus.rpc import EMPTY, RAW, Rpc
 from licraft.server.license.terms import LicensedTerms
 from licraft.server.seats.token_fields import TokenFields
+from licraft.server.seats.tokens import decode_trusted_token
 from licraft.util.clock import format_timestamp
 from licraft.util.user_host_matching import fold_name
 
@@ -354,8 +357,9 @@ class PolicyEvaluator:
         logged = tuple(SharedLimit(key, seats) for seats, key in found[:_MAX_LOGGED])
         return {"limit": logged[0], "other_limits": logged[1:]} if logged else {}
 
-    def attribute_checkout(self, fields: TokenFields) -> Attribution:
-        """Return what a checkout counts against. Its client's address may be unknown."""
+    def attribute_checkout(self, checkout: LedgerCheckout) -> tuple[ClientIdentity, Attribution]:
+        """Return a checkout's client and what it counts against, both of which are in its token."""
+        fields = decode_trusted_token(checkout.token)
         who = fields.client
         address = fields.address
         project = fields.project
@@ -369,7 +373,7 @@ class PolicyEvaluator:
                 found.update(self.find_limits(fields.feature, fields.count, client, fields.product))
             finally:
                 CLIENT_ADDRESS.reset(token)
-        return found
+        return who, found
 
     def quota_demand(
         self, feature: str, client: ClientInfo | None, product: str = ""
