@@ -47,7 +47,7 @@ RETRY_S, ALERT_AFTER_S, DAY_S = 300, 3600, 86_400
 API_KEY_WARNING_S = 14 * DAY_S
 IMPLICIT_TLS_PORTS = (465, 2465)
 MAX_MACHINES = 1000  # The service's limit for one key.
-DAILY_RUN, API_KEY = "the daily run", "Paddle's API key"
+DAILY_RUN, API_KEY, WEBHOOKS = "the daily run", "Paddle's API key", "Paddle's webhooks"
 LISTS = "subscriptions?per_page=200", "transactions?subscription_id=null&status=completed"
 HINT = 0  # The due time of a task that a webhook has queued, which puts it first.
 DB_PATH = Path(environ.get("STATE_DIRECTORY", "."), "receiver.db")
@@ -62,6 +62,7 @@ CREATE INDEX IF NOT EXISTS mail_by_time ON mail (due_s);
 DB_LOCK = threading.Lock()
 db: sqlite3.Connection
 is_dry_run = False
+heard_s = time.time()  # When the last webhook was accepted, or else when the receiver started.
 
 
 class NotFound(OSError):
@@ -275,13 +276,23 @@ def check_api_key() -> None:
             raise OSError(f"it expires on {end[:10]}: set a new PADDLE_API_KEY, and restart")
 
 
+def check_webhooks() -> None:
+    """Anyone can send a bad signature, so it is a problem only if a sale has had no webhook."""
+    since = datetime.fromtimestamp(heard_s, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
+    path = f"transactions?status=completed&{quote('billed_at[GT]')}={since}"
+    if missed := read_page(path)[0]:
+        for delay_s, each in enumerate(missed):
+            queue(each["id"], delay_s)
+        raise OSError(f"all have been rejected since {since}: check PADDLE_SECRET and the clock")
+
+
 def queue(id: str, delay_s: float = 0) -> None:
     """Add a task, unless it is queued already."""
     sql("INSERT OR IGNORE INTO tasks VALUES (?, ?)", id, time.time() + delay_s)
 
 
 def run_task(id: str) -> None:
-    """A task is the daily run, the API key, a page of a list, a subscription or a transaction."""
+    """A task is the daily run, a check, a page of a list, a subscription or a transaction."""
     if id == DAILY_RUN:
         check_permission.cache_clear()
         for each in (API_KEY, *LISTS):
@@ -289,6 +300,8 @@ def run_task(id: str) -> None:
         sql("REPLACE INTO tasks VALUES (?, ?)", DAILY_RUN, time.time() + DAY_S)
     elif id == API_KEY:
         check_api_key()
+    elif id == WEBHOOKS:
+        check_webhooks()
     elif "?" in id:  # One ID a second from each list stays below Paddle's 240 requests a minute.
         entities, following = read_page(id)
         for delay_s, each in enumerate(filter(None, [*(e["id"] for e in entities), following])):
@@ -411,6 +424,17 @@ def check_signature(header: str, body: bytes) -> None:
         raise PermissionError(f"the signature is {age_s:.0f} s old: check this machine's clock")
 
 
+def accept_webhook(header: str, body: bytes) -> None:
+    """Raise PermissionError if the signature is bad, and queue a check for missed sales."""
+    global heard_s
+    try:
+        check_signature(header, body)
+    except PermissionError:
+        queue(WEBHOOKS, RETRY_S)
+        raise
+    heard_s = time.time()
+
+
 def queue_hint(event: Json) -> None:
     """Note which subscription, transaction or API key an event concerns."""
     data = event["data"]
@@ -431,7 +455,7 @@ class Handler(BaseHTTPRequestHandler):
             if not 0 <= (size := int(self.headers.get("Content-Length", 0))) <= 2**20:
                 raise ValueError("the body is larger than 1 MiB")
             status = 401
-            check_signature(self.headers.get("Paddle-Signature", ""), body := self.rfile.read(size))
+            accept_webhook(self.headers.get("Paddle-Signature", ""), body := self.rfile.read(size))
             status = 503
             queue_hint(json.loads(body))
             status = 200

@@ -8,7 +8,7 @@ import ssl
 import subprocess
 import sys
 import time
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 from http.client import HTTPConnection
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from threading import Thread
@@ -173,6 +173,37 @@ def test_a_bad_webhook_is_refused_and_logged(receiver):
         assert receiver.post(good, lambda body: sign(body).replace(";", ";h1=00;")) == 200
         receiver.sell("unknown product", item("cadd\x1b[2J\nforged"))
         receiver.wait_for_health(503, "cadd")
+
+
+def test_rejected_webhooks_are_reported_only_if_a_sale_has_had_none(world):
+    def post(secret):
+        body, now = b"{}", int(world.time())
+        h1 = hmac.digest(secret.encode(), b"%d:%b" % (now, body), "sha256").hex()
+        with suppress(PermissionError):
+            world.receiver.accept_webhook(f"ts={now};h1={h1}", body)
+
+    world.start()
+    world.sleep(100)
+    post(SECRET)
+    world.send(*History(1).bill(1, 0, [item()]).events)
+    requests = len(world.paddle.request_times)
+    for _ in range(90):  # A stranger raises no alert, and cannot use up the API's rate limit.
+        post("a stranger's guess")
+        world.wait(60)
+    assert (world.list_alerts(), world.receiver.describe_problems()) == ([], "")
+    assert len(world.paddle.request_times) - requests < 30
+
+    world.paddle.apply(*History(2).bill(1, 0.05, [item()]).events)
+    post("the secret of another destination")
+    world.wait(400)
+    assert "check PADDLE_SECRET" in world.receiver.describe_problems()
+    assert len(world.list_mailed_keys()) == 2, "the buyer does not wait for the daily run"
+    world.wait(3600)
+    (alert,) = world.list_alerts()
+    assert "check PADDLE_SECRET" in alert
+    post(SECRET)
+    world.wait(400)
+    assert (world.receiver.describe_problems(), len(world.list_mailed_keys())) == ("", 2)
 
 
 @pytest.mark.parametrize(

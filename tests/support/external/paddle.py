@@ -182,7 +182,9 @@ class Paddle:
 
     def _list(self, kind, query):
         prefix, usual, largest, filters = LISTS[kind]
-        assert set(query) <= filters | {"per_page", "after", "include", "search"}, query
+        others = {"per_page", "after", "include", "search", "billed_at[GT]"}
+        assert set(query) <= filters | others, query
+        since = query.get("billed_at[GT]")
         wanted = ({"status": "active"} if kind == "customers" else {}) | query
         found = [
             entity
@@ -190,6 +192,7 @@ class Paddle:
             if id.startswith(prefix) and id < query.get("after", "~")
             if all((entity[f] or "null") in wanted[f].split(",") for f in filters & set(wanted))
             if query.get("search", "") in entity.get("email", "")
+            if not since or (entity["billed_at"] or "") > since
         ]
         page = found[: min(int(query.get("per_page", usual)), largest, self.page_limit)]
         following = urlencode(query | ({"after": page[-1]["id"]} if page else {}))
