@@ -184,8 +184,8 @@ def apply_cancellations(
 ) -> LicenseFile:
     """Return the pool's next `file` with all its cancellations, and without the canceled codes.
 
-    Every change of the license passes through here, so no canceled code returns. Raise
-    `LicenseError` if such a return is all that `file` would change.
+    Every change of the license passes through here, so no canceled code returns. The installed code
+    for its remaining days stays instead. Raise `LicenseError` if `file` would change nothing else.
     """
     had = {code.code: code for code in installed.codes if code.cancels and code.trusted}
     has = {code.code: code for code in file.codes if code.cancels and code.trusted}
@@ -207,7 +207,8 @@ def apply_cancellations(
     rows = [
         (code, n) for code, n in rows if code.trusted or not code.cancels if code not in canceled
     ]
-    rows += ((code, numbers[vendor_of(code, keys)]) for code in lost)
+    lost += _find_remaining_days(installed, [code for code, _ in rows], void)
+    rows += ((code, numbers[vendor_of(code, keys)]) for code in lost if code not in canceled)
     is_unchanged = {code for code, _ in rows} == set(installed.codes)
     if void and is_unchanged and file.sequence > installed.sequence:
         raise LicenseError(
@@ -215,6 +216,21 @@ def apply_cancellations(
             "installed again: ask the vendor for a new code"
         )
     return _build_license_file(file.pool, file.sequence + (file is installed), rows)
+
+
+def _find_remaining_days(
+    installed: LicenseFile, kept: Sequence[LicenseCode], void: Sequence[LicenseCode]
+) -> list[LicenseCode]:
+    """Return the installed codes that replace `void` ones, and are missing from `kept`."""
+
+    def list_replaced(code: LicenseCode) -> set[tuple[str, str, str]]:
+        return {(code.vendor, code.feature, id) for id in code.replaces or () if not code.cancels}
+
+    old, new = ({code.code for code in codes} for codes in (installed.codes, kept))
+    # The seats of two replacements would add up.
+    taken = {name for code in kept if code.code not in old for name in list_replaced(code)}
+    names = {(code.vendor, code.feature, code.id) for code in void} - taken
+    return [c for c in installed.codes if c.code not in new and names & list_replaced(c)]
 
 
 def explain_unusable_file(file: LicenseFile, merged: LicenseFile, state: PoolState) -> str:

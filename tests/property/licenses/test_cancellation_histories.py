@@ -83,6 +83,10 @@ def test_a_canceled_sale_lasts_until_its_last_day_and_never_returns(history, whi
     ids = {code.id for code in ending}
     for file in install_old_files(installed, files, later):
         assert not any(list_seats([code for code in file.codes if code.id in ids], today)[kept:])
+    # The file that was installed before the cancellation takes none of the remaining days away.
+    for how in ("replace", "roll back"):
+        (file,) = install_old_files(installed, [sold], [(how, 0)])
+        assert list_seats(file.codes, today) == expected
 
 
 @given(orders, attempts)

@@ -179,6 +179,9 @@ async def play(ending, kind, holder, event):
                 days = (parse_ticket(extended.ticket)[0].until - ticket.until) / 86_400
                 assert days <= (LAST_DAY + 1 if "later" in ending else 0)
         await acme.go_through(event)
+        if "later" in ending and event != "renewal":
+            response = await acme.take("bob")  # Ann and Bob may have both seats already.
+            assert not isinstance(response, Problem) or response.code == "no_seats", response
         await acme.pass_days(LAST_DAY + 1 if "later" in ending else 0)
         assert not await acme.is_licensed(), "the canceled code is valid again"
         assert acme.seats("units") == 20
