@@ -178,17 +178,6 @@ class SalesHistory:
             raise LicenseError(f"the register has no customer {shown(customer)}{hint}")
         return list(self._by_customer[name])
 
-    def list_canceled_sales(self) -> list[Sale]:
-        """Return the sales whose codes nobody may use today: moved, or past their last day."""
-        return [
-            sale
-            for sale in self.list_sales()
-            if any(
-                (last_day_of(each) or date.min) < self.today
-                for each in self.canceled.list_voiding(sale.code)
-            )
-        ]
-
     def list_cancellations(self, sales: Iterable[Sale]) -> list[Sale]:
         """Return the cancellations that make the codes of these sales void."""
         found = (each for sale in sales for each in self.canceled.list_voiding(sale.code))

@@ -17,7 +17,9 @@ from unit.cli.licenses.vendor_commands import (
     run,
 )
 
+from licraft.licensing.refusals import update_refusals
 from licraft.licensing.sales_register import read_sales
+from licraft.schema.refusal_list import hash_code
 from licraft.vendor import LicenseError, Register, make_code, write_keys
 
 CANCEL = "cancel --key vendor.key"
@@ -44,9 +46,10 @@ def deliver():
 
 
 def list_canceled():
-    return [
-        sale.code.id for sale in read_sales(Path("sales.csv"), pytest.fail).list_canceled_sales()
-    ]
+    """Return the codes that the vendor's next release refuses today."""
+    sales = read_sales(Path("sales.csv"), pytest.fail)
+    refused = {name for name, day in update_refusals(sales, {}).items() if day < sales.today}
+    return [sale.code.id for sale in sales.list_sales() if hash_code(sale.code.code) in refused]
 
 
 def test_a_cancellation_needs_confirmation():
