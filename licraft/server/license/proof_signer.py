@@ -244,6 +244,8 @@ class ProofSigner:
         valid = _valid_license_codes(_evaluate_codes_in_isolation(state, codes))
         other_seats = max(0, _total_seats(valid) - seats)
         groups = group_codes(proving, set(valid).difference(proving))
+        if state.uplink is None:  # Or a small code could hide a large one that the client refuses.
+            groups |= group_codes(sorted(proving, key=lambda c: (_total_seats([c]), c.named_users)))
         terms_differ = len(groups) > 1
         signers = tuple(sorted({vendor_of(code, self._vendor_keys()) for code in proving}))
         is_partial = bool(seats and other_seats)

@@ -44,7 +44,7 @@ type VersionAndOptions = tuple[str | None, dict[str, str]]
 
 @dataclass(frozen=True, slots=True)
 class CodeGroup:
-    """The license codes of one feature that have the same terms. `code` is the newest of them."""
+    """The license codes of one feature that have the same terms. `code` stands for them all."""
 
     key: str
     terms: SeatTerms

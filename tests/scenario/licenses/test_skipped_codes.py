@@ -47,15 +47,16 @@ async def start_all(pool, vendor, *canceled, feature="cad"):
     return list(filter(None, seats))
 
 
+@pytest.mark.parametrize("order", [1, -1], ids=["canceled last", "canceled first"])
 @pytest.mark.parametrize(
     ("own", "other"),
     [({}, {}), ({}, {"version": "2020"}), ({"version": "2020"}, {}), ({}, {"options": {"a": "b"}})],
 )
-async def test_only_the_valid_code_has_seats(pool, own, other):
+async def test_only_the_valid_code_has_seats(pool, own, other, order):
     async with pool:
         site = Site(pool)
         valid, canceled = site.code(2, **own), site.code(9, **other)
-        await site.install(valid, canceled)
+        await site.install(*[valid, canceled][::order])
         seats = await start_all(pool, pool.key, canceled)
         assert [seat.proof.code for seat in seats] == [valid] * 2
         assert await start(pool, make_verifier(pool.key)), "an older release still gets a seat"
