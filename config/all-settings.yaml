@@ -193,6 +193,11 @@ log:
 
 # The retention period of the usage log in `data_dir`, at least 1d. With or without it, the oldest
 # events are deleted when the log reaches 1 GB. With `usage_names: false`, the log omits user and
-# host names, so reports cannot be broken down by user or host.
+# host names, so reports cannot be broken down by user or host. With an age such as 90d, they are
+# removed from older events, and the figures stay.
 usage_keep: 400d
 usage_names: true
+
+# The retention period of the audit log and of replaced policies, at least 1d. Without it, only their
+# sizes are limited.
+audit_keep: 400d

@@ -466,6 +466,14 @@ CODES: dict[str, AlertType] = {
         "from this period. A server writes its usage log only while its disk has at "
         "least 256 MB free.",
     ),
+    "usage_names_kept": AlertType(
+        "files",
+        "warning",
+        local=True,
+        description="Names that are older than `usage_names` cannot be removed from the files of "
+        "the usage log. Reports and downloads leave them out all the same. Check the disk and the "
+        "files' permissions. The server tries again every hour.",
+    ),
     "usage_log_unreadable": AlertType(
         "files",
         "warning",

@@ -63,7 +63,12 @@ def show(pool_options: PoolOptions, after: int) -> None:
         for name, text in parts.items():
             if text:
                 click.echo(sanitize_for_terminal(f"    {name}{text}"))
-    if seen.records and seen.records[0].number > after + 1:
+    expired = [
+        int(r.change.params["through"])
+        for r in seen.records
+        if r.change and r.change.action == "expire_audit_records"
+    ]
+    if seen.records and seen.records[0].number > max(after, *expired, 0) + 1:
         print_message(
             f"changes before number {seen.records[0].number} are in audit.log on each server"
         )
@@ -93,14 +98,14 @@ def verify(
 
     Exit status 1 if any problem is found.
 
-    --first defaults to 1. Reading the pool's records requires an administrator's token. JSON
-    fields: `records`, `last` and `faults`.
+    --first defaults to 1, or to the first record that `audit_keep` has left. Reading the pool's
+    records requires an administrator's token. JSON fields: `records`, `last` and `faults`.
 
     \b
     licraft audit verify /var/lib/licraft/alpha/audit.log
     licraft audit verify alpha/audit.log beta/audit.log --against-pool --token-file admin.token
     """
-    from licraft.core.pool.audit import find_chain_errors
+    from licraft.core.pool.audit import find_chain_errors, find_last_expired
 
     errors: list[str] = []
     missing_ranges: list[MissingRange] = []
@@ -109,12 +114,13 @@ def verify(
         with pool_options.create_client() as client:
             sources["the pool"] = _verify_audit_response(client.audit().records, errors)
     records = _merge_audit_records(sources, errors)
-    if not files:
-        first = min(records, default=1)
+    expired = find_last_expired(records.values())
+    oldest = min(records, default=1)
+    first = max(first, min(oldest, expired + 1)) if files else oldest
     errors += find_chain_errors([records[number] for number in sorted(records)], first)
     for name, begin, end in missing_ranges:
         # `find_chain_errors` has already reported records that are missing from all sources.
-        if missing := [n for n in records if begin <= n <= end]:
+        if missing := [n for n in records if max(begin, expired + 1) <= n <= end]:
             numbers = f"record {missing[0]}" if len(missing) == 1 else f"{len(missing)} records"
             errors.append(f"{name}: missing {numbers} between {begin - 1} and {end + 1}")
     last = max(records, default=0)

@@ -20,6 +20,7 @@ MAX_CONFIG_BYTES = 256 * 1024
 _POOL_WIDE_KEYS = (
     *("lease", "ttl", "drift", "borrowing.threshold", "leader_handback", "expiry_grace"),
     *("log.format", "log.level", "usage_keep", "usage_names", "public_url", "license_updates"),
+    "audit_keep",
 )
 _PER_SERVER_KEYS = (
     *("pool", "server", "data_dir", "api.listen", "api.tls.cert", "api.tls.key", "peer_listen"),

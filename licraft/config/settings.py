@@ -138,6 +138,16 @@ def _make_duration_validator(low_s: float, high_s: float) -> BeforeValidator:
     return BeforeValidator(lambda value: parse_duration(value, low_s, high_s))
 
 
+_RETENTION_S = 86_400, 100 * 365 * 86_400
+
+
+def _validate_usage_names(value: object) -> bool | float:
+    try:
+        return value if isinstance(value, bool) else parse_duration(value, *_RETENTION_S)
+    except ValueError:
+        raise ValueError("true, false, or a duration of at least 1d, such as 90d") from None
+
+
 def _validate_clock_drift(value: object) -> float:
     if not 0 <= (found := to_float_or_nan(value)) <= 0.2:
         raise ValueError("a number from 0 to 0.2")
@@ -632,15 +642,26 @@ class Settings(ConfigSection):
     log: LogSettings = LogSettings()
     """The server's log, which is written to standard error."""
     usage_keep_s: Annotated[
-        float | None, _make_duration_validator(86400, 100 * 365 * 86400), Field(alias="usage_keep")
+        float | None, _make_duration_validator(*_RETENTION_S), Field(alias="usage_keep")
     ] = None
     """The retention period of the usage log, at least `1d`, such as `400d`. With or without it, the
     oldest events are deleted when the log reaches 1 GB.
     """
-    usage_names: bool = True
-    """Whether the usage log has user and host names. Without them, reports cannot be broken down by
-    user, host or group.
+    usage_names: Annotated[bool | float, BeforeValidator(_validate_usage_names)] = True
+    """Whether the usage log has user and host names, or for how long: `true`, `false`, or at least
+    `1d`, such as `90d`. An age removes the names from older events for good, and keeps the figures.
     """
+    audit_keep_s: Annotated[
+        float | None, _make_duration_validator(*_RETENTION_S), Field(alias="audit_keep")
+    ] = None
+    """The retention period of the audit log and of replaced policies, at least `1d`, such as
+    `400d`. Without it, only their sizes are limited.
+    """
+
+    @property
+    def usage_names_s(self) -> float | None:
+        """The age at which names are removed from the usage log, if there is one."""
+        return None if isinstance(self.usage_names, bool) else self.usage_names
 
     @property
     def own_server_entry(self) -> ServerEntry:

@@ -59,6 +59,7 @@ The certificate or key of such a server would overwrite another file in the pool
 INHERITED_KEYS = (
     *("vendor_keys", "expiry_grace", "lease", "ttl", "drift", "borrowing", "leader_handback"),
     *("notify", "ldap", "log", "usage_keep", "usage_names", "public_url", "license_updates"),
+    "audit_keep",
     *("outbound", "oidc"),
 )
 """The configuration keys that a joining server copies from an existing server."""

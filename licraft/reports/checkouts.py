@@ -197,6 +197,7 @@ class CheckoutHistory(CheckoutReplay):
             )
         if nameless:
             notes.append(
-                "the log has no names: clients sent none, or servers have `usage_names: false`"
+                "the log has no names: clients sent none, they have expired, or servers have "
+                "`usage_names: false`"
             )
         return notes

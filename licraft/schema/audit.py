@@ -132,6 +132,8 @@ _PARAMS = {
     "remove_authorization": rf"id=.* holder={_HOLDER}",
     "serve_first": rf"id=.* who={_HOLDER}",
     "end_kept": r"id=(?P<id>.*) feature=(?P<feature>.*) why=written off\Z",
+    "read_names": r"purpose=(?P<purpose>.*)",
+    "expire_audit_records": r"through=(?P<through>\d+)",
     "end_booking": r"job=(?P<job>.*) why=",
     "drain": r"server=(?P<server>\S+) on=(?P<on>True|False)\Z",
     "signal_server": r"server=(?P<server>\S+) to=(?P<signal>\w+)\Z",

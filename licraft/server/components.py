@@ -34,6 +34,7 @@ from licraft.server.admin.queue.pool_queue import PoolQueue
 from licraft.server.admin.views.denial_holders import DenialHolders
 from licraft.server.admin.views.event_subscriptions import EventSubscriptions
 from licraft.server.admin.views.feature_deltas import FeatureChangeFeed
+from licraft.server.admin.views.personal_data import PersonalDataSearch
 from licraft.server.admin.views.pool_views import PoolViews
 from licraft.server.admin.views.product_views import ProductViews
 from licraft.server.admin.views.seat_counter import SeatCounter
@@ -77,6 +78,8 @@ from licraft.server.context import ServerContext
 from licraft.server.events.audit_log import AuditLog
 from licraft.server.events.denials import DenialTracker
 from licraft.server.events.gossip import EventGossip
+from licraft.server.events.read_auditing import ReadAuditor
+from licraft.server.events.retention import RetentionPeriod
 from licraft.server.events.stream import EventStream
 from licraft.server.events.transfers import RecentTransfers
 from licraft.server.health.checks import HealthChecks
@@ -116,6 +119,7 @@ from licraft.server.sites.uplink.parent_client import ParentClient
 from licraft.server.sites.uplink.planner import LeasePlanner
 from licraft.server.sites.usage_upload import UsageReceiver, UsageUploader
 from licraft.server.usage.backfill import UsageBackfill
+from licraft.server.usage.name_expiry import NameExpiry
 from licraft.server.usage.site_logs import SiteLogs
 from licraft.server.usage.usage_log import UsageLog
 
@@ -137,11 +141,15 @@ class EventComponents:
             today=lambda: context.state.pool_day,
             keep_s=config.usage_keep_s,
             names=config.usage_names,
+            names_from=lambda: RetentionPeriod.visible(context, config.usage_names_s).first_day,
         )
         self.gossip = EventGossip(context, self.events)  # It skips the events from the usage log.
         self.transfers = RecentTransfers(self.events)
         self.usage_backfill = UsageBackfill(context, directory, self.usage_log.make_appender)
         self.site_logs = SiteLogs(context, directory)
+        self.name_expiry = NameExpiry(
+            context, self.events, self.denials, self.usage_log, self.site_logs
+        )
 
 
 class SeatComponents:
@@ -669,8 +677,13 @@ class AdminComponents:
             clients.offline.list_seats,
             events,
             usage_log,
+            activity.name_expiry,
             responses.check_can_serve,
             lambda: license_manager.vendor_keys,
+        )
+        self.read_auditor = ReadAuditor(context)
+        self.personal_data = PersonalDataSearch(
+            context, views, events, usage_log, self.audit_log, self.failovers.records
         )
         self.ldap = change_handlers.ldap
         self.policy_preview = PolicyPreviewer(context, views, change_handlers.ldap)

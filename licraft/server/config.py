@@ -55,6 +55,8 @@ class ServerConfig:
     expiry_grace_s: float = 0.0
     usage_keep_s: float | None = None
     usage_names: bool = True
+    usage_names_s: float | None = None
+    audit_keep_s: float | None = None
     tick_s: float = 0.05
     listens_on_advertised_ports: bool = False
     wall_believed_after_s: float = 4 * 3600.0

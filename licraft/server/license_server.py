@@ -423,6 +423,8 @@ class LicenseServer:
         self.activity.usage_log.tick()
         self.activity.usage_backfill.tick(status)
         self.activity.site_logs.tick(status)
+        self.activity.name_expiry.tick()
+        self.admin.audit_log.tick(self._context)
         self.admin.history.tick()
         self.admin.queue.tick()
         self.admin.usage_reports.tick()

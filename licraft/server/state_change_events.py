@@ -46,6 +46,8 @@ from licraft.server.usage.write_off_events import WriteOffRecovery
 from licraft.util.plurals import format_count
 
 _MAX_FEATURES_NAMED = 5
+_SILENT_ACTIONS = ("read_names", "expire_audit_records")
+"""Audit records that are no change, and therefore no event."""
 _DISTRIBUTION_ACTIONS = ("set_distribution", "add_allocations", "set_borrowing")
 
 
@@ -163,6 +165,8 @@ class ChangeEventEmitter:
                 self._context.state.audit.records_after(self._audited) if proposed else ()
             ):
                 change = parse_audit_change(record.who, record.what, record.outcome)
+                if change.action in _SILENT_ACTIONS:
+                    continue
                 shares = change.action in _DISTRIBUTION_ACTIONS
                 kind = EventKind.DISTRIBUTION if shares else EventKind.ADMINISTRATION
                 words = describe_record(record, self._unit_of)

@@ -247,6 +247,7 @@ RISKS = {
         EDITS,
     ],
     "report checkouts": [READS],
+    "report user": [READS],
     "report statement": [
         Refuses(
             "overwrite a final statement",

@@ -164,9 +164,6 @@ def answers(folder: Path) -> dict[str, Any]:
         held, ended = _tokens(kept / "record.log")
         with httpx.Client(base_url=url, trust_env=False) as http:
             said = {"heartbeat": http.post("/v1/heartbeats", json={"tokens": held}).json()}
-            logged = len(_usage_events(kept))
-            usage = http.get("/v1/usage").text.splitlines()
-            said["usage"] = [json.loads(line) for line in usage[:logged]]
             said["GET /v1/pool"] = http.get("/v1/pool").json()
             for command in ASKED:
                 said[command] = run(command.format(data=copy / "alpha", kept=kept), url)
@@ -174,6 +171,10 @@ def answers(folder: Path) -> dict[str, Any]:
             headers = {"licraft-user": "zo%C3%AB@ws1"}
             http.post("/v1/leader", json={"server": "alpha"}, headers=headers)
             said["who"] = http.get("/v1/audit").json()["records"][-1]["who"]
+            # This comes last, because it adds an audit record.
+            logged = len(_usage_events(kept))
+            usage = http.get("/v1/usage").text.splitlines()
+            said["usage"] = [json.loads(line) for line in usage[:logged]]
         return said
 
 

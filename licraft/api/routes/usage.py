@@ -12,6 +12,7 @@ from licraft.errors import LicenseError
 from licraft.licensing.statements import read_statements
 from licraft.schema.events import PoolEvent
 from licraft.schema.history import History
+from licraft.schema.personal_data import PersonalRecord
 from licraft.schema.problems import Problem
 from licraft.schema.sites import SiteName
 from licraft.schema.statement_files import StatementDigest, StatementFile
@@ -31,6 +32,8 @@ _Month = Annotated[str, Meta(pattern=MONTH_PATTERN)]
 _Hash = Annotated[str, Meta(pattern=r"^[0-9a-f]{64}$(?!\n)")]
 _Features = Annotated[str, Meta(min_length=1, max_length=4096)]
 _Vendor = Annotated[str, Meta(min_length=1, max_length=128)]
+_User = Annotated[str, Meta(min_length=1, max_length=256)]
+_Purpose = Annotated[str, Meta(min_length=1, max_length=300)]
 _SiteOrOwn = Annotated[str, Meta(pattern=r"^(-|[A-Za-z0-9][A-Za-z0-9._-]{0,62})$(?!\n)")]
 
 _SITE = Parameter("site", "query", SiteName, "Read this site's uploaded log instead", "lyon")
@@ -42,9 +45,26 @@ def _read_usage_log(
     log = server.activity.usage_log
     bounds = (parameters.get("from", ""), parameters.get("to", ""))
     site = parameters.get("site", "")
-    if "file" in parameters:
-        return log.read_file(parameters["file"], *bounds, site)
-    return log.read(*bounds, site)
+    file = parameters.get("file")
+    lines = log.read_file(file, *bounds, site) if file else log.read(*bounds, site)
+    if isinstance(lines, Problem):
+        return lines
+    return server.admin.read_auditor.audit_stream(lines, parameters.get("purpose", ""))
+
+
+async def _get_report(server: LicenseServer, _: None, parameters: Mapping[str, str]) -> object:
+    report = await server.admin.usage_reports.get_report(parameters)
+    await server.admin.read_auditor.audit_report(report)
+    return report
+
+
+def _list_personal_data(
+    server: LicenseServer, _: None, parameters: Mapping[str, str]
+) -> AsyncIterator[bytes] | Problem:
+    if not (user := parameters.get("user", "").strip()):
+        return Problem(400, DenialCode.INVALID_REQUEST, "give a user name", field="user")
+    records = server.admin.personal_data.list_records(user)
+    return server.admin.read_auditor.audit_stream(records, f"everything about {user}")
 
 
 def _verify_statement(text: str, pool_key: str) -> StatementDigest | Problem:
@@ -92,7 +112,27 @@ ROUTES: tuple[Route, ...] = (
                 "alpha/usage-000012-2026-11-21",
             ),
             _SITE,
+            Parameter(
+                "purpose",
+                "query",
+                _Purpose,
+                "What to record in the audit log",
+                "the checkouts of ann",
+            ),
         ),
+        media_type="application/x-ndjson",
+    ),
+    Route(
+        name="personal_data",
+        method="GET",
+        path="/v1/usage/personal-data",
+        access=AccessLevel.ADMIN,
+        summary="List what this server stores about a user, one `PersonalRecord` per line",
+        details="Ask every server, because each may have records that the others do not.",
+        handler=_list_personal_data,
+        responses={200: PersonalRecord},
+        problems={},
+        parameters=(Parameter("user", "query", _User, "The user's name (required)", "ann"),),
         media_type="application/x-ndjson",
     ),
     Route(
@@ -101,8 +141,10 @@ ROUTES: tuple[Route, ...] = (
         path="/v1/usage/summaries",
         access=AccessLevel.ADMIN,
         summary="Download the summaries of the usage log, one `UsageLogFile` per line",
-        handler=lambda server, _, parameters: server.activity.usage_log.read_summaries(
-            parameters.get("from", ""), parameters.get("site", "")
+        handler=lambda server, _, parameters: server.admin.read_auditor.audit_stream(
+            server.activity.usage_log.read_summaries(
+                parameters.get("from", ""), parameters.get("site", "")
+            )
         ),
         responses={200: UsageLogFile},
         problems={},
@@ -118,7 +160,9 @@ ROUTES: tuple[Route, ...] = (
         path="/v1/usage/sites",
         access=AccessLevel.ADMIN,
         summary="List the usage logs that sites have uploaded, one `SiteUsageLog` per line",
-        handler=lambda server, _, __: server.admin.usage_reports.list_site_logs(),
+        handler=lambda server, _, __: server.admin.read_auditor.audit_stream(
+            server.admin.usage_reports.list_site_logs()
+        ),
         responses={200: SiteUsageLog},
         problems={},
         media_type="application/x-ndjson",
@@ -132,7 +176,7 @@ ROUTES: tuple[Route, ...] = (
         details="`span` is `7d`, `30d`, `12m`, `18m` or `yesterday`. At a parent, the figures "
         "include all sites. A report for one site has no `licensed`, `buy` or `idle`. The "
         "`reason` for a denial at a product's cap is cap_reached.",
-        handler=lambda server, _, parameters: server.admin.usage_reports.get_report(parameters),
+        handler=_get_report,
         responses={200: UseSheet, 202: Counting},
         problems={
             404: (DenialCode.NOT_FOUND,),
@@ -200,6 +244,13 @@ EXAMPLES: dict[str, Any] = {
         "is_late": False,
         "leased": {"cad": 12},
         "checkouts": "",
+    },
+    "PersonalRecord": {
+        "store": "LDAP groups",
+        "id": "design",
+        "text": "member of design",
+        "time": "",
+        "data": {},
     },
     "Counting": {"done": 0.4, "behind": 0},
     "SignedStatement": {

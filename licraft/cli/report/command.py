@@ -26,6 +26,7 @@ from licraft.cli.common.terminal.output import (
     print_table,
     sanitize_for_terminal,
 )
+from licraft.cli.report.personal_data import user as personal_data
 from licraft.cli.report.statement import statement
 from licraft.errors import UnknownFeature
 from licraft.util.headings import name_heading
@@ -112,6 +113,7 @@ def report() -> None:
 
 
 report.add_command(statement)
+report.add_command(personal_data)
 
 
 @report.command()
@@ -348,7 +350,8 @@ def _build_usage_report(
     if begin >= end:
         raise click.UsageError(f"--from {begin:%Y-%m-%d}: expected a day before {end:%Y-%m-%d}")
     if not directories:
-        logs = fetch_logs_from_pool(pool_options, begin, with_simulated=True)
+        purpose = f"the usage by {by}" if by in ("user", "host") else ""
+        logs = fetch_logs_from_pool(pool_options, begin, purpose, with_simulated=True)
     logs = logs.select_site(site)
     begun = floor_to_hour(logs.begin)
     if begun >= end:

@@ -105,7 +105,8 @@ def list_checkouts(
     else:
         period = selection.resolve_period(now)
         since = period.begin - _LOOK_BACK
-        logs = fetch_logs_from_pool(pool_options, since)
+        purpose = f"the checkouts of {selection.user[:256] or 'all users'}"
+        logs = fetch_logs_from_pool(pool_options, since, purpose)
         if logs.begin < since:
             # An attempt with more than half of the log costs more than it is likely to save.
             if logs.end - since < since - logs.begin and (

@@ -153,11 +153,12 @@ def load_logs_from_directories(
 
 
 def fetch_logs_from_pool(
-    pool_options: PoolOptions, begin: datetime, *, with_simulated: bool = False
+    pool_options: PoolOptions, begin: datetime, purpose: str = "", *, with_simulated: bool = False
 ) -> UsageLogs:
     """Fetch the usage log since `begin`, and the pool's current checkouts and seat counts.
 
-    With `with_simulated`, a demo's log begins with its simulated history.
+    With `with_simulated`, a demo's log begins with its simulated history. The audit log records
+    the `purpose` of a report by name.
     """
     with pool_options.create_client() as client:
         view = client.pool()
@@ -172,7 +173,9 @@ def fetch_logs_from_pool(
     for feature in features:
         for product in feature.products or ():
             paid_with.setdefault(product.name, []).append(feature.feature)
-    logs = fetch_longest_log(pool_options.with_one_url_per_server(view), begin, with_sites=True)
+    logs = fetch_longest_log(
+        pool_options.with_one_url_per_server(view), begin, purpose, with_sites=True
+    )
     logs = replace(logs, parent=view.parent or "", has_license=not view.parent)
     if with_simulated and view.pool == DEMO_POOL:
         logs = _prepend_simulated_usage(
@@ -213,7 +216,7 @@ def _prepend_simulated_usage(
 
 
 def fetch_longest_log(
-    pool_options: PoolOptions, begin: datetime, *, with_sites: bool = False
+    pool_options: PoolOptions, begin: datetime, purpose: str = "", *, with_sites: bool = False
 ) -> UsageLogs:
     """Fetch the usage log since `begin`, from a server whose log reaches back furthest."""
     now = datetime.now(UTC)
@@ -222,7 +225,7 @@ def fetch_longest_log(
     for url in pool_options.urls:
         try:
             begun[url] = min(
-                first_and_last_event_times(next(_stream_log_lines(pool_options, url, ""), b"")),
+                first_and_last_event_times(_fetch_first_lines(pool_options, url, purpose)),
                 default=now,
             )
         except PoolUnavailable as error:
@@ -244,6 +247,13 @@ def fetch_longest_log(
         sites=sites,
         read_site=lambda name: _fetch_log_parts(pool_options, url, since, name),
     )
+
+
+def _fetch_first_lines(pool_options: PoolOptions, url: str, purpose: str) -> bytes:
+    if purpose:
+        with suppress(InvalidRequest):  # A server of 1.2 does not know the parameter.
+            return next(_stream_lines(pool_options, url, "/v1/usage", {"purpose": purpose}), b"")
+    return next(_stream_log_lines(pool_options, url, ""), b"")
 
 
 def replay_logs(

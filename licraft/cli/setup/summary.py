@@ -113,6 +113,13 @@ class Summary:
             yield "Updates", "off"
         if proxy := describe_proxy(settings.outbound):
             yield "Proxy", proxy
+        if settings.usage_names is True:
+            yield "User names", "stay in the usage log for years (to limit that: usage_names: 90d)"
+        elif settings.usage_names_s:
+            yield (
+                "User names",
+                f"stay in the usage log for {format_duration(settings.usage_names_s)}",
+            )
         ttl_s = self._view.ttl
         safe = format_duration(round(SAFE_PART_OF_TTL * ttl_s))
         outages = f"applications keep their seats for at least {safe}"

@@ -7,6 +7,7 @@ both the next line and the other servers' files. `core.rules.audit` creates the 
 
 import hashlib
 import json
+import re
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, fields
 from typing import Any
@@ -18,6 +19,7 @@ INITIAL_HASH = "0" * 64
 """The `previous` hash of the first record in the chain."""
 
 _INTEGER_FIELDS = ("number", "index")
+_EXPIRY = re.compile(r"expire audit records through=([0-9]{1,18}) ")
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,6 +47,11 @@ class AuditRecord:
         return hashlib.sha256(
             _compact_json([getattr(self, name) for name in _FIELDS]).encode()
         ).hexdigest()
+
+    @property
+    def expired_through(self) -> int:
+        """The last record that this one declares as expired, or 0 for any other kind of record."""
+        return int(found[1]) if (found := _EXPIRY.match(self.what)) else 0
 
     def to_line(self) -> str:
         """Return the record as a JSON line for the audit file, without the newline."""
@@ -113,6 +120,11 @@ def parse_audit_line(text: str) -> AuditRecord | AuditGap:
     if not same:
         raise AuditLineError("the record was altered: its content does not match its hash")
     return read
+
+
+def find_last_expired(records: Iterable[AuditRecord]) -> int:
+    """Return the number up to which, according to these records, the log may have been deleted."""
+    return max((record.expired_through for record in records), default=0)
 
 
 def find_chain_errors(records: Iterable[AuditRecord], begin: int = 1) -> Iterator[str]:

@@ -39,3 +39,8 @@ class Revisions:
         while len(latest) > MAX_SUBJECTS:
             since = latest.pop(next(iter(latest))).number
         return Revisions(since, latest)
+
+    def drop_through(self, number: int) -> Revisions:
+        """Return the revisions without those of the audit records up to `number`."""
+        latest = {name: each for name, each in self.latest.items() if each.number > number}
+        return self if len(latest) == len(self.latest) else Revisions(number, latest)

@@ -12,7 +12,13 @@ from datetime import datetime, timedelta
 from enum import StrEnum
 from typing import Any
 
-from licraft.core.command_outcomes import DONE, CommandOutcome, DenialCode, refused_outcome
+from licraft.core.command_outcomes import (
+    DONE,
+    NO_EFFECT,
+    CommandOutcome,
+    DenialCode,
+    refused_outcome,
+)
 from licraft.core.counting.price_schedules import current_prices
 from licraft.core.licenses.license import LicenseFile
 from licraft.core.log.commands import (
@@ -20,8 +26,10 @@ from licraft.core.log.commands import (
     AssignUser,
     Audited,
     Command,
+    ExpireAuditRecords,
     InstallPolicy,
     JoinParent,
+    ReadNames,
     RecordRevocation,
     RemoveAdministrator,
     RemoveUser,
@@ -34,10 +42,11 @@ from licraft.core.log.commands import (
 )
 from licraft.core.log.events import Event
 from licraft.core.pool import revisions
-from licraft.core.pool.audit import MAX_RECENT_RECORDS, AuditRecord, AuditTail
-from licraft.core.pool.policy import PolicyFile
+from licraft.core.pool.audit import MAX_RECENT_RECORDS, AuditRecord, AuditTail, find_last_expired
+from licraft.core.pool.policy import PastPolicy, PolicyFile
 from licraft.core.pool.revisions import Revision, Revisions
 from licraft.core.pool.state import PoolState
+from licraft.core.rules.policies import describe_installed_policy
 from licraft.core.rules.pool_clock import MAX_TIMESTAMP_S
 from licraft.core.rules.preconditions import find_conflict, matches_digest, read_subjects
 from licraft.core.rules.registry import RULES, rule_for
@@ -67,23 +76,38 @@ def apply_and_audit(state: PoolState, command: Audited, events: list[Event]) -> 
         outcome = RULES[type(command.command)](state, command.command, events)
     after = _describe_affected_state(state, command.command)
     changed = [name for name in before | after if before.get(name) != after.get(name)]
+    record = _append_record(
+        state,
+        who=command.who,
+        where=command.where,
+        what=_describe_command(command.command),
+        before=_format_changed_values(before, changed),
+        after=_format_changed_values(after, changed),
+        outcome=f"{outcome.effect} {outcome.code}".strip(),
+    )
+    if state.version >= revisions.SINCE:
+        _record_revision(state, command.command, subjects, record)
+    return outcome
+
+
+def _append_record(
+    state: PoolState, *, who: str, where: str, what: str, before: str, after: str, outcome: str
+) -> AuditRecord:
     record = AuditRecord(
         number=state.audit.count + 1,
         index=state.index,
         time=_format_timestamp(state.median_wall_clock_s),
-        who=_truncate(command.who, _MAX_WHO),
-        where=_truncate(command.where, _MAX_WHERE),
-        what=_truncate(_describe_command(command.command)),
-        before=_format_changed_values(before, changed),
-        after=_format_changed_values(after, changed),
-        outcome=f"{outcome.effect} {outcome.code}".strip(),
+        who=_truncate(who, _MAX_WHO),
+        where=_truncate(where, _MAX_WHERE),
+        what=_truncate(what),
+        before=before,
+        after=after,
+        outcome=outcome,
         previous=state.audit.sha256,
     )
     recent = (*state.audit.recent, record)[-MAX_RECENT_RECORDS:]
     state.audit = AuditTail(record.number, record.sha256, recent)
-    if state.version >= revisions.SINCE:
-        _record_revision(state, command.command, subjects, record)
-    return outcome
+    return record
 
 
 def _record_revision(
@@ -97,6 +121,46 @@ def _record_revision(
     state.revisions = state.revisions.record(
         changed, Revision(record.number, record.time, record.who)
     )
+
+
+@rule_for(ExpireAuditRecords)
+def expire_audit_records(
+    state: PoolState, command: ExpireAuditRecords, events: list[Event]
+) -> CommandOutcome:
+    """Drop old audit records, and the revisions and replaced policies that are as old.
+
+    The expiry is recorded itself, so that the chain says how much of its start may be missing.
+    """
+    audit = state.audit
+    if not find_last_expired(audit.recent) < command.through <= audit.count:
+        return NO_EFFECT
+    past = state.past_policies
+    policies = [*past.values(), describe_installed_policy(state)]
+    for (number, policy), successor in zip(list(past.items()), policies[1:], strict=True):
+        # A restore forgets when the policy was installed.
+        if (successor.time or _format_timestamp(state.restored[1])) < command.before:
+            del past[number]
+        elif policy.time < command.before:
+            past[number] = PastPolicy(policy.text)
+    state.revisions = state.revisions.drop_through(command.through)
+    state.audit = replace(audit, recent=audit.records_after(command.through))
+    what = f"{command.audited_name()} through={command.through} before={command.before}"
+    _append_record(
+        state,
+        who="audit_keep",
+        where=command.server,
+        what=what,
+        before="",
+        after="",
+        outcome="done",
+    )
+    return DONE
+
+
+@rule_for(ReadNames)
+def audit_reading(state: PoolState, command: ReadNames, events: list[Event]) -> CommandOutcome:
+    """Do nothing: `ReadNames` exists only to produce an audit record."""
+    return DONE
 
 
 @rule_for(RecordRevocation)

@@ -17,12 +17,17 @@ _TIME_BITS = 42
 
 
 class ReferralMatcher:
-    """Matches the requests of one user on one host across pools. That needs logs with names."""
+    """Matches the requests of one user on one host across pools.
+
+    That needs names, or the pseudonyms that replace them in all logs when they expire.
+    """
 
     def __init__(self, requesters: Sequence[Requester]) -> None:
         numbers = defaultdict[tuple[str, ...], int](count(1).__next__)
         people = (
-            numbers[*user_host_key(r.user, r.host), r.product] if r.user or r.host else 0
+            numbers[*user_host_key(r.user, r.host), r.asker, r.product]
+            if r.user or r.host or r.asker
+            else 0
             for r in requesters
         )
         self._people = np.fromiter(people, np.int64)

@@ -29,6 +29,8 @@ _ACTIONS = {
     "prefer_leader": "made {server} the leader",
     "set_leader_priority": "set the leader priority to {servers}",
     "record_backup": "backed up the pool",
+    "read_names": "read {purpose}",
+    "expire_audit_records": "deleted the audit records up to number {through}",
     "add_server": "added the server {server}",
     "remove_server": "removed the server {server}",
     "set_distribution": "cleared the distribution of {feature}",

@@ -342,6 +342,11 @@ class EventStream:
         for listener in self.listeners:
             listener(stored)
 
+    def replace_event(self, number: int, event: PoolEvent) -> None:
+        """Replace the event with this sequence number, if it is still retained."""
+        if (place := number - self.oldest_sequence_number) >= 0:
+            self._retained[place] = StoredEvent(number, event, _encode(event))
+
     @property
     def oldest_sequence_number(self) -> int:
         """The sequence number of the oldest event that is still retained."""

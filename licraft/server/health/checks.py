@@ -365,6 +365,7 @@ class HealthChecks:
             *self._license_manager.alerts,
             *self._audit_log.alerts,
             *self._usage_log.alerts,
+            *self._usage_log.name_alerts,
             *self._files,
         ):
             if alert.about:

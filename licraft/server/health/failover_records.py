@@ -113,8 +113,9 @@ class FailoverRecords:
     def _remove_private_names(self, record: FailoverRecord) -> FailoverRecord:
         """Apply the usage log's settings for user and host names to a record."""
         config = self._context.config
-        is_old = config.usage_keep_s is not None and record.failed_at < format_timestamp(
-            self._context.state.time_s - config.usage_keep_s
+        keep_s = min(filter(None, (config.usage_keep_s, config.usage_names_s)), default=None)
+        is_old = keep_s is not None and record.failed_at < format_timestamp(
+            self._context.state.time_s - keep_s
         )
         return remove_names(record) if is_old or not config.usage_names else record
 

@@ -45,6 +45,8 @@ from licraft.util.clock import Clock
 from licraft.util.hooks import unset_hook
 
 MAX_CHECKOUTS = 2_000_000
+_COMPACTION_S = 3600.0
+"""The longest time between compactions, which remove the names of ended checkouts."""
 _LEDGER_FILE_RETRY_S = 10.0
 _MAX_CHANGES_PER_BATCH = 10_000
 _EMPTY_LEDGER = SavedLedger(0, "", False, ())
@@ -79,6 +81,7 @@ class GrantManager:
         self._ledger_file = ledger_file
         self._saved = ledger_file.load()
         self._log_retry_timer = IntervalTimer(_LEDGER_FILE_RETRY_S)
+        self._compaction_timer = IntervalTimer(_COMPACTION_S, clock.now() + _COMPACTION_S)
         self._token_issuer: TokenIssuer | None = None
         self._token_secret = ""
         # The ledger that `take_saved_ledger` found, and whether it is complete. If it is not,
@@ -855,10 +858,12 @@ class GrantManager:
         self.moved_index = me.moved_index if me is not None else 0
 
     def maintain_ledger_file(self) -> None:
-        """Create the ledger file if there is none, and compact it if most lines are obsolete."""
+        """Create the ledger file if there is none, and compact it hourly or if mostly obsolete."""
         now = self._clock.now()
-        is_retry_due = not self._ledger_file.is_active and self._log_retry_timer.start_if_due(now)
-        if is_retry_due or self._ledger_file.needs_compaction(len(self.ledger)):
+        file = self._ledger_file
+        timer = self._compaction_timer if file.is_active else self._log_retry_timer
+        is_due = not (file.is_active and file.is_rewriting) and timer.start_if_due(now)
+        if is_due or file.needs_compaction(len(self.ledger)):
             self._ledger_file.start_or_rewrite(
                 self.incarnation, self.ledger.iter_batches(), self.moved_index
             )

@@ -4,10 +4,14 @@ A report still needs to know whether the same user is denied repeatedly, and whe
 seats. The events about such a user therefore carry a pseudonym in their `asker` field. It is
 derived with a random key that changes daily and is never written to disk. The name of a policy
 limit gets such a pseudonym too, once a request under it has lacked seats.
+
+Anonymizing an event again keeps its pseudonyms for users.
 """
 
 import os
+from collections.abc import Callable
 
+import msgspec
 from msgspec.structs import replace
 
 from licraft.schema.checkouts import ClientInfo
@@ -22,12 +26,20 @@ KINDS_WITH_SAFE_TEXT = {
     EventKind.TRANSFERRED,
 }
 """The event kinds whose text contains no user or host names, and can therefore be kept."""
+MIN_GROUP_USERS = 5
+SMALL_GROUPS = "(small)"
+"""Replaces the name of a group or project that has fewer users, whom it would identify."""
+_DAMAGED_LINE = b"damaged\n"
+
+_decode = msgspec.json.Decoder(PoolEvent).decode
 
 
 class EventAnonymizer:
     """Removes user and host names from the events of one usage log."""
 
-    def __init__(self) -> None:
+    def __init__(self, is_large: Callable[[str, str], bool] = lambda *_: True) -> None:
+        """`is_large` says whether a name may be kept, given "group" or "project" and the name."""
+        self._is_large = is_large
         self._day = ""
         self._key = b""
         self._denied: set[str] = set()
@@ -47,6 +59,11 @@ class EventAnonymizer:
         was_short = event.kind is EventKind.DENIED or event.seconds - event.blocked >= MIN_WAIT_S
         if event.kind is EventKind.DENIED:
             self._denied.add(asker)
+        has_names = bool(asker)
+        if not has_names and event.kind is not EventKind.ASKED:
+            asker = event.asker
+        elif asker not in self._denied:
+            asker = ""
         text = event.text if event.kind in KINDS_WITH_SAFE_TEXT else ""
         return replace(
             event,
@@ -56,26 +73,38 @@ class EventAnonymizer:
             booking="",
             change=None,
             client=ClientInfo(id=client.id) if client is not None and client.id else None,
-            asker=asker if asker in self._denied else "",
+            asker=asker,
             requesters=event.requesters and list(map(self._anonymize_requester, event.requesters)),
-            **self._anonymize_limits(event, was_short=was_short),
+            **self._anonymize_attribution(event, was_short=was_short, has_names=has_names),
         )
+
+    def anonymize_line(self, line: bytes) -> bytes:
+        """Anonymize a line of the log. Of a damaged line, only the fact that it is one remains."""
+        event = decode_event(line)
+        return msgspec.json.encode(self.anonymize(event)) + b"\n" if event else _DAMAGED_LINE
 
     def _anonymize_requester(self, requester: DeniedRequester) -> DeniedRequester:
         asker = self._name_requester(requester)
         self._denied.add(asker)
-        limits = self._anonymize_limits(requester, was_short=True)
-        return replace(requester, user="", host="", asker=asker, **limits)
+        rest = self._anonymize_attribution(requester, was_short=True, has_names=bool(asker))
+        return replace(requester, user="", host="", asker=asker or requester.asker, **rest)
 
-    def _anonymize_limits(
-        self, request: PoolEvent | DeniedRequester, *, was_short: bool
+    def _anonymize_attribution(
+        self, request: PoolEvent | DeniedRequester, *, was_short: bool, has_names: bool
     ) -> Attribution:
         named = filter(None, (request.limit, *request.other_limits))
         limits = [SharedLimit(self._pseudonym(each.key), each.seats) for each in named]
         if was_short:
             self._awaited_limits.update(each.key for each in limits)
         kept = tuple(each for each in limits if each.key in self._awaited_limits)
-        return {"limit": kept[0] if kept else None, "other_limits": kept[1:]}
+        found: Attribution = {"limit": kept[0] if kept else None, "other_limits": kept[1:]}
+        if has_names:
+            found["groups"] = tuple(self._hide_if_small("group", name) for name in request.groups)
+            found["project"] = request.project and self._hide_if_small("project", request.project)
+        return found
+
+    def _hide_if_small(self, kind: str, name: str) -> str:
+        return name if self._is_large(kind, name) else SMALL_GROUPS
 
     def _name_requester(self, client: ClientInfo | DeniedRequester) -> str:
         """Return a pseudonym for a user and host, which stays the same for one day.
@@ -88,3 +117,16 @@ class EventAnonymizer:
 
     def _pseudonym(self, name: str) -> str:
         return blake2b(name.encode(), digest_size=6, key=self._key).hexdigest()
+
+
+def hide_names(event: PoolEvent) -> PoolEvent:
+    """Return an event without names, groups and projects, for those who need no totals."""
+    return EventAnonymizer(lambda *_: False).anonymize(event)
+
+
+def decode_event(line: bytes) -> PoolEvent | None:
+    """Decode a line of the usage log. Return None if it is damaged."""
+    try:
+        return _decode(line)
+    except msgspec.MsgspecError, UnicodeDecodeError:
+        return None

@@ -73,6 +73,8 @@ class UsageBackfill:
         """During a restore: the next expected part number, and the function that stores the
         parts.
         """
+        # An interrupted restore cannot be resumed, and the names in it would never expire.
+        shutil.rmtree(directory / _RESTORED, ignore_errors=True)
         context.peers.register(USAGE_RPC, self.handle_backfill_rpc)
 
     def tick(self, status: EngineStatus) -> None:

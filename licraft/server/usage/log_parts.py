@@ -22,15 +22,16 @@ MAX_EVENTS = 400_000
 """A file with more events gets no summary, which bounds memory. Servers write smaller files."""
 
 
-def read_log_parts(directory: Path, begin: str = "") -> Iterator[LogPart]:
+def read_log_parts(directory: Path, begin: str = "", names_from: str = "") -> Iterator[LogPart]:
     """Yield the events from the timestamp `begin` on, with one part per log file.
 
     The parts have the same lines as `read_time_range`. The newest file has no summary, because it
-    is still growing, and neither does a file of which only some lines are selected.
+    is still growing, and neither does a file of which only some lines are selected, or which has
+    names from before the day `names_from`.
     """
     remove_orphaned_summaries(directory)
-    for file in select_files(directory, begin, ""):
-        found = None if file.is_newest else load_or_build_summary(file.path)
+    for file in select_files(directory, begin, "", names_from):
+        found = None if file.is_newest or file.names_from else load_or_build_summary(file.path)
         if found is not None and found.applies_to(file):
             yield LogPart(file.read(), found.summary, found.damaged)
         elif found is None or not file.ends_before_selection(found.last_timestamp):

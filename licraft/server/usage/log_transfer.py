@@ -8,6 +8,7 @@ has. It recognizes them by their IDs, which number the events of each server pro
 These structures are a released format, because a site and its parent are upgraded separately.
 """
 
+import errno
 import re
 import zlib
 from collections.abc import Iterable, Iterator, Mapping
@@ -21,7 +22,7 @@ from msgspec import Meta, Struct
 
 from licraft.reports.log.log_events import UsageEvent
 from licraft.schema.events import EventKind, PoolEvent
-from licraft.server.usage.log_files import read_blocks, select_files
+from licraft.server.usage.log_files import read_blocks, read_names_mark, select_files
 from licraft.util.clock import format_timestamp
 from licraft.util.plurals import format_count
 
@@ -92,19 +93,22 @@ def read_batch(directory: Path, sender: str, progress: CopyProgress, until_s: in
     files = {file.name: file.path for file in select_files(directory, "", "")}
     position = progress.position
     lines = list[bytes]()
-    if position.sender != sender or (position.file and position.file not in files):
+    # Removing names moves the lines of a file, so a position also has the file's mark.
+    start, _, mark = position.file.partition(" ")
+    if position.sender != sender or (start and (start not in files or mark != _mark(files[start]))):
         since = format_timestamp(progress.until_s - _LOOK_BACK_S)
-        first = next((file.name for file in select_files(directory, since, "")), "")
-        position = LogPosition(sender, first, 0, progress.marks, since)
+        start = next((file.name for file in select_files(directory, since, "")), "")
+        position = LogPosition(sender, start, 0, progress.marks, since)
         lines.append(_encode_missing_start(files.values(), progress))
     names = list(files)
-    file = position.file
+    file = start
     offset = position.offset
     size = scanned = invalid = 0
     reached_s = progress.until_s
     is_last = True
-    for file in names[names.index(position.file) if position.file else 0 :]:
-        offset = position.offset if file == position.file else 0
+    for file in names[names.index(start) if start else 0 :]:
+        offset = position.offset if file == start else 0
+        mark = mark if offset else _mark(files[file])
         for line in _read_lines(files[file], offset):
             if size >= BATCH_BYTES or scanned >= _SCAN_BYTES:
                 is_last = False
@@ -120,6 +124,8 @@ def read_batch(directory: Path, sender: str, progress: CopyProgress, until_s: in
                 lines.append(line)
                 size = size + len(line)
                 reached_s = int(event_time_s(event))
+        if mark != _mark(files[file]):
+            raise OSError(errno.EAGAIN, "names are being removed from the usage log")
         if not is_last:
             break
     if invalid:
@@ -127,7 +133,13 @@ def read_batch(directory: Path, sender: str, progress: CopyProgress, until_s: in
         lines.append(_encode_gap(format_timestamp(reached_s or until_s), text, invalid))
     return LogBatch(
         zlib.compress(b"".join(lines)),
-        LogPosition(sender, file, offset, position.skip, "" if is_last else position.since),
+        LogPosition(
+            sender,
+            f"{file} {mark}".strip(),
+            offset,
+            position.skip,
+            "" if is_last else position.since,
+        ),
         until_s if is_last else min(reached_s, until_s),
         is_last,
     )
@@ -190,6 +202,10 @@ def make_gap_event(time: str, text: str, count: int = 0) -> PoolEvent:
 def read_events(path: Path) -> Iterator[PoolEvent]:
     """Yield the valid events of a log file, as far as it can be read."""
     return filter(None, (_try_decode(line) for line in _read_lines(path, 0) if line))
+
+
+def _mark(path: Path) -> str:
+    return read_names_mark(path) if path.suffix == ".gz" else ""
 
 
 def _encode_missing_start(files: Iterable[Path], progress: CopyProgress) -> bytes:

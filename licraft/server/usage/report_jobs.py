@@ -11,6 +11,7 @@ from licraft.core.site_records.site_membership import SiteGap
 from licraft.schema.checkouts import AuthorizationList
 from licraft.schema.named_users import NamedUserCounts
 from licraft.schema.offline import OfflineView
+from licraft.server.events.retention import RetentionPeriod
 
 EXIT_OUT_OF_MEMORY = 3
 """The exit status of the report process when a job exceeds the memory limit."""
@@ -31,6 +32,8 @@ class ReportDateRange(msgspec.Struct, frozen=True):
     """The only site to report on, or `OWN_USAGE`."""
     by: str = ""
     """The field by which to break usage down, instead of by site."""
+    names_from: str = ""
+    """The first day whose names may be shown."""
 
 
 class ReportJob(msgspec.Struct, tag=True):
@@ -82,3 +85,10 @@ class SummaryJob(msgspec.Struct, tag=True):
     """A request to build the summaries of these log files."""
 
     files: list[str]
+
+
+class NameRemovalJob(msgspec.Struct, tag=True):
+    """A request to remove the names outside `period` from a usage log and its sites' copies."""
+
+    folder: str
+    period: RetentionPeriod

@@ -26,6 +26,7 @@ from licraft.reports.log.log_events import CurrentCheckouts, LoggedClient
 from licraft.schema.events import PoolEvent
 from licraft.schema.sites import SITE_NAME_PATTERN
 from licraft.schema.usage_report import SiteUsageLog
+from licraft.server.events.retention import RetentionPeriod
 from licraft.server.usage.anonymize import EventAnonymizer
 from licraft.server.usage.log_files import (
     RESERVE_BYTES,
@@ -154,15 +155,22 @@ class SiteLogCopy:
         if format_timestamp(self.status.progress.until_s) < day.isoformat():
             (self.directory / _CHECKOUTS).unlink(missing_ok=True)
 
+    def finish_file(self, period: RetentionPeriod) -> None:
+        """Prepare for removing the names outside `period`, and clear an old list of checkouts."""
+        self._recover()
+        if self._files.finish_newest(period):
+            self._save(self.status)
+        held = read_checkout_list(self.directory)
+        if held and format_timestamp(self.status.progress.until_s) < period.first_day:
+            _replace_file(self.directory / _CHECKOUTS, _hide_holders(held))
+
     def _anonymize(self, event: PoolEvent) -> PoolEvent:
         if self._names:
             return event
         self._anonymized += 1
         if self._anonymized % _MAX_PSEUDONYMS == 0:  # This bounds the memory that a site can use.
             self._anonymizer = EventAnonymizer()
-        nameless = self._anonymizer.anonymize(event)
-        has_names = event.client is not None and (event.client.user or event.client.host)
-        return nameless if has_names else replace(nameless, asker=event.asker)
+        return self._anonymizer.anonymize(event)
 
     def _open_files(self) -> UsageFiles:
         return UsageFiles(
@@ -204,7 +212,10 @@ def list_site_directories(usage: Path) -> list[Path]:
 
 
 def describe_site_logs(
-    usage: Path, now_s: float, leased: Mapping[str, dict[str, int] | None] | None
+    usage: Path,
+    now_s: float,
+    leased: Mapping[str, dict[str, int] | None] | None,
+    names_from: str = "",
 ) -> Iterator[SiteUsageLog]:
     """Describe the copies in a server's `usage` directory.
 
@@ -216,6 +227,7 @@ def describe_site_logs(
         files = list_usage_files(directory)
         begin = first_event_time(directory)
         seats = None if leased is None else leased.get(name)
+        held = read_checkout_list(directory)
         yield SiteUsageLog(
             name,
             begin if TIME_PATTERN.fullmatch(begin) else None,
@@ -224,7 +236,7 @@ def describe_site_logs(
             is_removed=leased is not None and name not in leased,
             is_late=until_s < now_s - LATE_S or (leased is not None and seats is None),
             leased=seats,
-            checkouts=read_checkout_list(directory),
+            checkouts=_hide_holders(held) if format_timestamp(until_s) < names_from else held,
         )
 
 
@@ -245,6 +257,13 @@ def encode_checkouts(current_checkouts: CurrentCheckouts, *, names: bool) -> byt
         }
         current_checkouts = CurrentCheckouts(current_checkouts.as_of, nameless)
     return zlib.compress(msgspec.json.encode(current_checkouts))
+
+
+def _hide_holders(checkouts: bytes) -> bytes:
+    try:
+        return encode_checkouts(decode_checkouts(checkouts), names=False)
+    except ValueError:
+        return b""
 
 
 def decode_checkouts(data: bytes) -> CurrentCheckouts:

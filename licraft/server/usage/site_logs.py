@@ -18,7 +18,7 @@ from licraft.schema.sites import SiteName
 from licraft.server.consensus.background_tasks import IntervalTimer
 from licraft.server.consensus.rpc import EMPTY, Rpc, msgpack_codec
 from licraft.server.context import ServerContext
-from licraft.server.usage.log_files import first_retained_day
+from licraft.server.events.retention import RetentionPeriod, first_retained_day
 from licraft.server.usage.log_transfer import CopyProgress, read_batch
 from licraft.server.usage.site_log_files import (
     SITES,
@@ -111,11 +111,21 @@ class SiteLogs:
             self._error = ""
             return is_stored
 
-    async def _synchronize(self, peers: list[str]) -> None:
-        try:
+    async def finish_files(self, period: RetentionPeriod) -> None:
+        """Call `SiteLogCopy.finish_file` for each site. Raises OSError on failure."""
+        for copy in list((await self._load_copies()).values()):
+            async with self._lock:
+                await asyncio.to_thread(copy.finish_file, period)
+
+    async def _load_copies(self) -> dict[str, SiteLogCopy]:
+        async with self._lock:
             if self._copies is None:
                 self._copies = await asyncio.to_thread(lambda: dict(self._open_copies()))
-            await self._delete_expired(self._copies)
+            return self._copies
+
+    async def _synchronize(self, peers: list[str]) -> None:
+        try:
+            await self._delete_expired(self._copies or await self._load_copies())
             supports = self._context.peers.supports
             done = [await self._fetch_from_peer(p) for p in peers if supports(p, VERSIONS_RPC)]
             self.is_ready |= any(done) or len(self._context.state.voters) == 1
@@ -191,7 +201,7 @@ class SiteLogs:
         return SiteLogCopy(
             self._directory / SITES / site,
             names=config.usage_names,
-            daily=config.usage_keep_s is not None,
+            daily=bool(config.usage_keep_s or config.usage_names_s),
         )
 
     def _log_error(self, failure: OSError) -> None:

@@ -162,12 +162,14 @@ def remove_orphaned_summaries(directory: Path) -> None:
                 path.unlink()
 
 
-def export_summaries(directory: Path, begin: str, prefix: str) -> Iterator[bytes]:
+def export_summaries(
+    directory: Path, begin: str, prefix: str, names_from: str = ""
+) -> Iterator[bytes]:
     """Yield a `UsageLogFile` as a line of JSON for each log file with events from `begin` on.
 
     The files' names start with `prefix`.
     """
-    for file in select_files(directory, begin, ""):
+    for file in select_files(directory, begin, "", names_from):
         content = read_summary(file.path)
         summary = decode_summary(content)
         if summary is None:
@@ -175,7 +177,7 @@ def export_summaries(directory: Path, begin: str, prefix: str) -> Iterator[bytes
                 summary_path(file.path).unlink()
         elif file.ends_before_selection(summary.last_timestamp):
             continue
-        is_usable = summary is not None and summary.applies_to(file)
+        is_usable = summary is not None and summary.applies_to(file) and not file.names_from
         listed = UsageLogFile(prefix + file.name, content if is_usable else b"")
         yield msgspec.json.encode(listed) + b"\n"
 

@@ -10,7 +10,7 @@ import asyncio
 import errno
 import logging
 import re
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections.abc import AsyncGenerator, Callable, Iterator
 from datetime import date
 from pathlib import Path
 
@@ -22,11 +22,11 @@ from licraft.schema.events import EventKind, PoolEvent
 from licraft.schema.pool import Concern
 from licraft.schema.problems import Problem
 from licraft.schema.public_client_ids import is_public_id, with_public_id
+from licraft.server.events.retention import RetentionPeriod, first_retained_day
 from licraft.server.events.stream import EventStream, StoredEvent
-from licraft.server.usage.anonymize import EventAnonymizer
+from licraft.server.usage.anonymize import EventAnonymizer, decode_event, hide_names
 from licraft.server.usage.log_files import (
     UsageFiles,
-    first_retained_day,
     read_time_range,
     select_files,
 )
@@ -48,8 +48,6 @@ FLUSH_THRESHOLD = 5_000
 _RETRY_S = 10.0
 _DAY = re.compile("[0-9]{4}-[0-9]{2}-[0-9]{2}T")
 
-_decode_event = msgspec.json.Decoder(PoolEvent).decode
-
 
 class UsageLog:
     """Writer and reader of one server's usage log directory."""
@@ -62,12 +60,14 @@ class UsageLog:
         today: Callable[[], date] = lambda: date.min,
         keep_s: float | None = None,
         names: bool = True,
+        names_from: Callable[[], str] = str,
     ) -> None:
         """Open the usage log, and load its most recent events into the event stream `events`.
 
         Events are deleted after `keep_s` seconds. Their age is measured against `today`, the date
         on which the pool's servers agree, because this server's own clock may have jumped. If
-        `names` is false, user and host names are not logged.
+        `names` is false, user and host names are not logged. Those from before the day `names_from`
+        are never read.
         """
         self._directory = directory
         self._events = events
@@ -76,7 +76,11 @@ class UsageLog:
         self._last_pruned = date.min
         """The day on which old events were last deleted."""
         self._anonymizer = None if names else EventAnonymizer()
-        self._files = UsageFiles(directory, daily=keep_s is not None)
+        self.names_from = names_from
+        self.name_alerts: list[Concern] = []
+        """Set by `NameExpiry`. Unlike `alerts`, they do not mean that events are missing."""
+        self._is_daily = keep_s is not None or bool(names_from())
+        self._files = UsageFiles(directory, daily=self._is_daily)
         self._replayed_ids: set[str] = set()
         """The IDs of the events loaded at startup, which peers may send again."""
         self._alert: Concern | None = None
@@ -148,22 +152,24 @@ class UsageLog:
             await self._write_new_events()
         await self._write_new_events(flush=True)
 
-    def read(self, begin: str, end: str, site: str = "") -> AsyncIterator[bytes]:
+    def read(self, begin: str, end: str, site: str = "") -> AsyncGenerator[bytes]:
         """Yield the lines of the events from `begin` up to `end`, in batches.
 
         An empty timestamp means no bound. If `MAX_READERS` reads are in progress, this waits for
         one of them to finish. With a `site`, this reads the copy of that site's log.
         """
-        return self._stream(read_time_range(self._find_directory(site), begin, end))
+        directory = self._find_directory(site)
+        return self._stream(read_time_range(directory, begin, end, self.names_from()))
 
-    def read_summaries(self, begin: str, site: str = "") -> AsyncIterator[bytes]:
+    def read_summaries(self, begin: str, site: str = "") -> AsyncGenerator[bytes]:
         """Yield a `UsageLogFile` as a line of JSON for each file with events from `begin` on."""
         directory = self._find_directory(site)
-        return self._stream(export_summaries(directory, begin, f"{self._events.server}/"))
+        prefix = f"{self._events.server}/"
+        return self._stream(export_summaries(directory, begin, prefix, self.names_from()))
 
     def read_file(
         self, name: str, begin: str, end: str, site: str = ""
-    ) -> AsyncIterator[bytes] | Problem:
+    ) -> AsyncGenerator[bytes] | Problem:
         """Like `read`, but only for one of the files that `read_summaries` has listed.
 
         A demo's simulated history is not listed, and can only be read here, by its name.
@@ -176,7 +182,7 @@ class UsageLog:
             return Problem(400, DenialCode.INVALID_REQUEST, detail, field="file")
         if name == SIMULATED:
             return self._stream(read_simulated_usage(self._find_directory(site), begin, end))
-        files = select_files(self._find_directory(site), begin, end)
+        files = select_files(self._find_directory(site), begin, end, self.names_from())
         return self._stream(block for file in files if file.name == name for block in file.read())
 
     def _find_directory(self, site: str) -> Path:
@@ -193,7 +199,25 @@ class UsageLog:
             )
             await asyncio.wait([self._writing])
 
-    async def _stream(self, batches: Iterator[bytes]) -> AsyncIterator[bytes]:
+    def has_written(self, stored_event: StoredEvent) -> bool:
+        """Return whether the log has taken an event from the stream."""
+        return stored_event.number <= self._number
+
+    async def finish_file(self, period: RetentionPeriod) -> None:
+        """Call `UsageFiles.finish_newest` between two writes. Raises OSError on failure."""
+
+        async def finish() -> None:
+            try:
+                await asyncio.to_thread(self._files.finish_newest, period)
+            finally:
+                self._writing = None
+
+        while self._writing is not None:
+            await asyncio.wait([self._writing])
+        self._writing = asyncio.create_task(finish())
+        await asyncio.shield(self._writing)
+
+    async def _stream(self, batches: Iterator[bytes]) -> AsyncGenerator[bytes]:
         """Write the latest events, then yield `batches`, which are read in a thread."""
         await self.flush()
         async with self._readers:
@@ -206,7 +230,7 @@ class UsageLog:
 
         The function blocks, and writes the lines in this log's format.
         """
-        files = UsageFiles(directory, daily=self._keep_s is not None)
+        files = UsageFiles(directory, daily=self._is_daily)
         nameless = EventAnonymizer()
 
         def append(lines: list[bytes]) -> None:
@@ -283,6 +307,7 @@ class UsageLog:
         except OSError as error:
             self._raise_alert("usage_log_unreadable", "read", error)
             return
+        names_from = self.names_from()
         for event, line in _decode_lines(lines):
             if event.kind is EventKind.SUMMED:
                 start, _, number = event.id.rpartition(".")
@@ -292,6 +317,9 @@ class UsageLog:
             if event.client is not None and not is_public_id(event.client.id):
                 # An older release wrote this event with the client's secret ID.
                 event = msgspec.structs.replace(event, client=with_public_id(event.client))
+                line = msgspec.json.encode(event)
+            if event.time < names_from:
+                event = hide_names(event)
                 line = msgspec.json.encode(event)
             self._events.append(event, line)
             self._replayed_ids.add(event.id)
@@ -308,8 +336,4 @@ class UsageLog:
 
 def _decode_lines(lines: list[bytes]) -> Iterator[tuple[PoolEvent, bytes]]:
     """Yield each line with its decoded event, skipping lines that are corrupt."""
-    for line in lines:
-        try:
-            yield _decode_event(line), line
-        except msgspec.MsgspecError:
-            continue
+    return ((event, line) for line in lines if (event := decode_event(line)))

@@ -124,7 +124,7 @@ def allowed_responses(pool, token):
     """Return the response of every route that accepts `token`, by route name."""
     found = {}
     for call, path, body in example_requests():
-        if call.name in ("usage", "usage_summaries", "usage_sites"):
+        if call.name in ("usage", "usage_summaries", "usage_sites", "personal_data"):
             url, headers = pool.urls["alpha"] + path, bearer(token)
             if httpx.get(url, headers=headers, trust_env=False, timeout=30).status_code == 200:
                 found[call.name] = None

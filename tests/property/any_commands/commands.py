@@ -455,6 +455,10 @@ PLAUSIBLE: dict[type[core.Command], Callable[[Scene], core.Command]] = {
     ),
     RecordRefusedTokens: lambda s: RecordRefusedTokens(s.server.name, 1, s.new),
     RecordBackup: lambda s: RecordBackup(),
+    core.ReadNames: lambda s: core.ReadNames("usage log"),
+    core.ExpireAuditRecords: lambda s: core.ExpireAuditRecords(
+        s.server.name, s.state.audit.count - s.one_of(0, 1), s.state.pool_day.isoformat()
+    ),
     site.SignalServer: lambda s: site.SignalServer(s.server.name, "reload"),
     site.AddAdministrator: lambda s: site.AddAdministrator(
         s.one_of("erika", s.new), "reads", s.new

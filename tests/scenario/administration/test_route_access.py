@@ -47,6 +47,7 @@ ACCESS = [
     (
         READERS,
         """audit usage usage_summaries usage_sites usage_report usage_statement verify_statement
+        personal_data
         preview_license preview_license_rollback license_updates preview_policy policy_history
         past_policy ldap_members notices administrators credentials""",
     ),

@@ -83,6 +83,7 @@ def test_minimal_configuration_has_the_documented_defaults():
         "expiry_grace_s": 604_800.0,
         "usage_keep_s": None,
         "usage_names": True,
+        "audit_keep_s": None,
         "license_updates": False,
         "notify": {
             "after_s": 120.0,
@@ -123,7 +124,8 @@ def test_every_key_is_read_and_paths_are_relative_to_the_file():
         leader_handback=False,
         expiry_grace="2d",
         usage_keep="400d",
-        usage_names=False,
+        usage_names="90d",
+        audit_keep="2d",
         license_updates=True,
         client_urls=["https://203.0.113.5:7701/"],
         outbound={"proxy": "http://ann:s@proxy:3128", "no_proxy": "chat", "ca_file": "office.crt"},
@@ -177,7 +179,8 @@ def test_every_key_is_read_and_paths_are_relative_to_the_file():
         "leader_handback": False,
         "expiry_grace_s": 172_800.0,
         "usage_keep_s": 34_560_000.0,
-        "usage_names": False,
+        "usage_names": 7_776_000.0,
+        "audit_keep_s": 172_800.0,
         "license_updates": True,
         "notify": {
             "after_s": 300.0,

@@ -212,7 +212,7 @@ def pool_reads(monkeypatch, tmp_path):
         "", end.replace(hour=13), "granted", "alpha", "cad", 1, "live", LoggedClient("zoe")
     )
 
-    def from_pool(pool, since):
+    def from_pool(pool, since, purpose=""):
         reads.append(f"{since:%Y-%m-%d}")
         held = CurrentCheckouts({"alpha": end, "beta": end}, {"live": live})
         return UsageLogs(begin, end, [read_time_range(tmp_path / "usage", reads[-1], "")], held)

@@ -12,7 +12,9 @@ renamed keeps its old name in `STORED_AS`. A new field needs a default and
 
 from licraft.core.log.commands.administration import (
     AddAdministrator,
+    ExpireAuditRecords,
     ForgetTtl,
+    ReadNames,
     RecordAlerts,
     RecordBackup,
     RecordRefusedTokens,
@@ -149,6 +151,7 @@ __all__ = [
     "EndClaims",
     "EndOfflineCheckout",
     "EndSiteLease",
+    "ExpireAuditRecords",
     "ExtendOfflineCheckout",
     "FailLdapSync",
     "FenceCheckout",
@@ -174,6 +177,7 @@ __all__ = [
     "PromoteServer",
     "PublishDemand",
     "PublishWaiters",
+    "ReadNames",
     "Reclaim",
     "RecordAlerts",
     "RecordBackup",

@@ -176,3 +176,24 @@ class SignalServer(Command):
 
     server: str
     to: str
+
+
+@dataclass(frozen=True, slots=True)
+class ReadNames(Command):
+    """Record in the audit log that someone read past usage with names. Nothing else changes."""
+
+    SINCE: ClassVar[int] = 9
+
+    purpose: str
+
+
+@dataclass(frozen=True, slots=True)
+class ExpireAuditRecords(Command):
+    """Drop the audit records up to number `through`, which are from before the day `before`."""
+
+    SINCE: ClassVar[int] = 9
+    BY: ClassVar[str] = "server"
+
+    server: str
+    through: int
+    before: str

@@ -2,7 +2,8 @@
 
 A one-year report takes seconds of CPU time, or a minute if the log has no summaries yet. In the
 server process that would delay checkouts and lease renewals, even in a separate thread. The thread
-used here only waits for the child's output. Between reports, the child builds missing summaries.
+used here only waits for the child's output. Between reports, the child builds missing summaries,
+and removes expired names.
 """
 
 import asyncio
@@ -10,7 +11,7 @@ import logging
 import os
 import subprocess
 from collections import deque
-from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from collections.abc import AsyncGenerator, Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from datetime import date, datetime, timedelta
@@ -50,6 +51,7 @@ from licraft.server.context import ServerContext
 from licraft.server.events.stream import EventStream, StoredEvent
 from licraft.server.sites.status import SiteState, find_site_state
 from licraft.server.usage.held_checkouts import collect_held_checkouts
+from licraft.server.usage.name_expiry import NameExpiry
 from licraft.server.usage.report_jobs import (
     EXIT_OUT_OF_MEMORY,
     ReportDateRange,
@@ -179,6 +181,7 @@ class UsageReportService:
         offline: Callable[[], OfflineList],
         events: EventStream,
         usage_log: UsageLog,
+        name_expiry: NameExpiry,
         check_can_serve: Callable[[], Problem | None],
         vendor_keys: Callable[[], Sequence[VendorPublicKey]],
     ) -> None:
@@ -188,6 +191,7 @@ class UsageReportService:
         self._views = views
         self._offline = offline
         self._usage_log = usage_log
+        self._name_expiry = name_expiry
         self._reports: dict[_ReportKey, _CachedReport] = {}
         """Keyed by request and license sequence number, in the order in which they were
         requested.
@@ -198,6 +202,7 @@ class UsageReportService:
         self._directory = (context.config.data_dir / "usage").absolute()
         self._summary_timer = IntervalTimer(SUMMARY_CHECK_S, context.now() + FIRST_SUMMARY_CHECK_S)
         self._summary_child = _ReportProcess()
+        self._removal_child = _ReportProcess()
         self._failed_files: set[Path] = set()
         """The log files that got no summary in the last attempt, for example corrupt ones."""
         self._retry_timer = IntervalTimer(SUMMARY_RETRY_S)
@@ -223,12 +228,15 @@ class UsageReportService:
         # At a site, the sequence number changes with every change of the lease.
         sequence = 0 if state.uplink else state.license.sequence
         days = msgspec.structs.replace(days, site=site, by=parameters.get("by", ""))
+        days = msgspec.structs.replace(days, site=site, names_from=self._usage_log.names_from())
         return await self._await_report((days, sequence))
 
-    async def list_site_logs(self) -> AsyncIterator[bytes]:
+    async def list_site_logs(self) -> AsyncGenerator[bytes]:
         """Yield a `SiteUsageLog` as a line of JSON for each site, including removed ones."""
         now_s = self._context.clock.wall()
-        logs = describe_site_logs(self._directory, now_s, self._list_sites())
+        logs = describe_site_logs(
+            self._directory, now_s, self._list_sites(), self._usage_log.names_from()
+        )
         while (site := await asyncio.to_thread(next, logs, None)) is not None:
             yield msgspec.json.encode(site) + b"\n"
 
@@ -316,8 +324,10 @@ class UsageReportService:
             task.cancel()
         self._child.kill()
         self._summary_child.kill()
+        self._removal_child.kill()
 
     async def _update_summaries(self) -> None:
+        await self._name_expiry.rewrite_files(self._run_name_removal)
         directories = [self._directory]
         try:
             if self._retry_timer.start_if_due(self._context.now()):
@@ -340,6 +350,14 @@ class UsageReportService:
             self._failed_files.update(set(backlog).intersection(left))
         except OSError as error:
             log.info("cannot summarize the usage log, will retry: %s", error)
+
+    async def _run_name_removal(self, job: bytes) -> str:
+        async with self._lock:  # A report could store a summary of a file that is being replaced.
+            self._removal_child = child = _ReportProcess()
+            status, last = await asyncio.to_thread(child.run, job)
+        # A report that was computed from the files as they were may show small groups.
+        self._reports = {key: each for key, each in self._reports.items() if not each.task.done()}
+        return _describe_failure(status, last) if status and not child.is_killed else ""
 
     def _tidy_and_list_backlog(self, directories: list[Path]) -> list[Path]:
         """Delete orphaned summaries, and return the log files to summarize now, newest first."""
