@@ -139,7 +139,7 @@ notify:
   # CA certificates that these channels trust instead of `outbound.ca_file`.
   ca_file: /etc/licraft/mail-ca.crt
 
-# How license updates and notifications reach the internet.
+# How the server reaches vendors, chat services and the identity provider.
 outbound:
   # Default: https_proxy in the server's environment.
   proxy: http://licraft@proxy.example.com:3128
