@@ -48,18 +48,21 @@ def expand_file_arguments(words: Iterable[str]) -> Iterator[str]:
         yield from (sorted(glob(path)) if is_pattern else []) or [path]
 
 
-def enable_escape_sequences() -> None:
-    """Make Windows' classic console interpret the escape sequences on standard output."""
+def enable_escape_sequences() -> bool:
+    """Make Windows' classic console interpret escape sequences. Return False if it cannot."""
     if sys.platform == "win32":
         import ctypes
         import msvcrt
 
-        console = ctypes.c_void_p(msvcrt.get_osfhandle(sys.stdout.fileno()))
+        console = ctypes.c_void_p(msvcrt.get_osfhandle(1))  # sys.stdout may be a buffer.
         mode = ctypes.c_ulong()
         virtual_terminal_processing = 4
         kernel = ctypes.WinDLL("kernel32")
-        if kernel.GetConsoleMode(console, ctypes.byref(mode)):
-            kernel.SetConsoleMode(console, mode.value | virtual_terminal_processing)
+        return bool(
+            kernel.GetConsoleMode(console, ctypes.byref(mode))
+            and kernel.SetConsoleMode(console, mode.value | virtual_terminal_processing)
+        )
+    return True
 
 
 def use_utf8_for_redirected_output() -> None:

@@ -7,10 +7,10 @@ import os
 import re
 import stat
 import sys
-from collections.abc import Callable, Iterable, Mapping, Sequence
-from itertools import repeat
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from itertools import repeat, zip_longest
 from operator import attrgetter
-from typing import Literal, NamedTuple
+from typing import NamedTuple
 
 from licraft.cli.common.terminal.messages import format_seats as format_seats
 from licraft.cli.common.terminal.messages import is_stderr_terminal as is_stderr_terminal
@@ -138,8 +138,7 @@ def print_table[T](columns: Columns[T], rows: Iterable[T], optional: Sequence[st
     if sys.stdout.isatty():
         _print_table_on_terminal(table, optional)
         return
-    for line in format_table_lines(table):
-        click.echo(line.rstrip())
+    click.echo("\n".join(map(str.rstrip, format_table_lines(table))))
 
 
 def join_names(names: Sequence[str], limit: int = 9) -> str:
@@ -192,6 +191,8 @@ _COLORS = {
 }
 _MIN_WRAP_WIDTH = 16
 """Longer texts may be wrapped on a narrow terminal, except for IDs, which users copy."""
+_MIN_SQUEEZED_WIDTH = 4
+"""The limit if a table is too wide even without its optional columns."""
 
 
 def _min_column_width(column: TableColumn) -> int:
@@ -203,23 +204,66 @@ def _must_not_wrap_column(column: TableColumn) -> bool:
     return column.numeric or column.name == "ID"
 
 
-def _print_table_on_terminal(columns: Sequence[TableColumn], optional: Sequence[str]) -> None:
-    from rich import box
-    from rich.console import Console
-    from rich.table import Table
-    from rich.text import Text
+def _narrow_columns(columns: Sequence[TableColumn], max_width: int) -> list[TableColumn]:
+    """Narrow the widest columns that may be wrapped, until the table fits within `max_width`."""
+    widths = [column.width for column in columns]
+    wrappable = [n for n, column in enumerate(columns) if not _must_not_wrap_column(column)]
+    while wrappable and sum(widths) + 2 * (len(widths) - 1) > max_width:
+        widest = max(wrappable, key=widths.__getitem__)
+        if widths[widest] <= _MIN_SQUEEZED_WIDTH:
+            break
+        widths[widest] -= 1
+    return [column._replace(width=width) for column, width in zip(columns, widths, strict=True)]
 
-    console = Console()
-    shown = fit_columns(columns, optional, console.width, _min_column_width)
-    table = Table(box=box.SIMPLE_HEAD, show_edge=False, padding=(0, 1, 0, 0), pad_edge=False)
-    for column in shown:
-        justify: Literal["left", "right"] = "right" if column.numeric else "left"
-        table.add_column(
-            column.name, justify=justify, overflow="fold", no_wrap=_must_not_wrap_column(column)
-        )
-    for row in zip(*(column.texts for column in shown), strict=True):
-        table.add_row(*(Text(text, style=_COLORS.get(text, "")) for text in row))
-    console.print(table)
+
+def _format_cell(column: TableColumn, text: str, has_color: bool) -> list[str]:
+    """Return the padded lines of a cell, which is wrapped if it is wider than its column."""
+    lines = [text]
+    if _display_width(text) > column.width:
+        from textwrap import wrap
+
+        lines = wrap(text, column.width, break_on_hyphens=False)
+        if not text.isascii():  # `wrap` counts characters, not terminal cells.
+            from rich.cells import chop_cells
+
+            lines = [part for line in lines for part in chop_cells(line, column.width)]
+    if has_color and text in _COLORS:
+        from click import style
+
+        return [style(column.pad_cell(line), _COLORS[text]) for line in lines]
+    return list(map(column.pad_cell, lines))
+
+
+def _format_rows(columns: Sequence[TableColumn], has_color: bool) -> Iterator[str]:
+    """Yield the lines of a table's rows. Equal cells, which are common, are formatted once."""
+    cells = []
+    for column in columns:
+        formatted = {text: _format_cell(column, text, has_color) for text in set(column.texts)}
+        cells.append(map(formatted.__getitem__, column.texts))
+    blanks = [" " * column.width for column in columns]
+    for row in zip(*cells, strict=True):
+        for line in zip_longest(*row):
+            yield "  ".join(
+                [part or blank for part, blank in zip(line, blanks, strict=True)]
+            ).rstrip()
+
+
+def _print_table_on_terminal(columns: Sequence[TableColumn], optional: Sequence[str]) -> None:
+    from shutil import get_terminal_size
+
+    import click
+
+    from licraft.util.portable.shells import enable_escape_sequences
+
+    width = get_terminal_size().columns
+    shown = _narrow_columns(fit_columns(columns, optional, width, _min_column_width), width)
+    is_plain = os.environ.get("NO_COLOR") or os.environ.get("TERM") in ("dumb", "unknown")
+    has_color = not is_plain and enable_escape_sequences()
+    headings = _format_rows([column._replace(texts=[column.name]) for column in shown], False)
+    lines = [click.style(line, bold=True) if has_color else line for line in headings]
+    is_unicode = (sys.stdout.encoding or "utf-8").lower().startswith("utf")
+    lines.append(("─" if is_unicode else "-") * (sum(column.width + 2 for column in shown) - 2))
+    click.echo("\n".join([*lines, *_format_rows(shown, has_color)]), color=True)
     names = {column.name for column in shown}
     if left_out := [name for name in optional if name not in names]:
         print_message(
