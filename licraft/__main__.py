@@ -1,11 +1,6 @@
 """Entry point of the `licraft` command and of `python -m licraft`."""
 
-import atexit
-import gc
 import sys
-
-_SHORT_COMMANDS = ("exec", "status", "free")
-_FIRST_COLLECTION_OBJECTS = 50_000
 
 
 def main() -> None:
@@ -18,8 +13,9 @@ def main() -> None:
             file=sys.stderr,
         )
         sys.exit(2)
-    if sys.argv[1:] and sys.argv[1] in _SHORT_COMMANDS:
-        _postpone_garbage_collection()
+    from licraft.cli.startup import speed_up_start
+
+    speed_up_start(sys.argv[1:])
     if sys.platform != "win32" and sys.argv[1:2] == ["exec"]:
         from licraft.cli.exec.fast_args import try_fast_exec
 
@@ -27,18 +23,6 @@ def main() -> None:
     from licraft.cli.main import main
 
     main()
-
-
-def _postpone_garbage_collection() -> None:
-    """Skip the collections during imports and at exit, which find almost no garbage.
-
-    A command that keeps running collects as usual after its first collection. Exit handlers still
-    run, but objects in reference cycles are not finalized at exit.
-    """
-    usual = gc.get_threshold()
-    gc.set_threshold(_FIRST_COLLECTION_OBJECTS)
-    gc.callbacks.append(lambda *_: gc.set_threshold(*usual))
-    atexit.register(gc.freeze)
 
 
 if __name__ == "__main__":

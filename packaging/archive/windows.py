@@ -51,7 +51,7 @@ LAUNCHER = {
 _LAUNCHER_SHA256 = "81a618f21cb87db9076134e70388b6e9cb7c2106739011b6a51772d22cae06b7"
 _SHEBANG = b"#!<launcher_dir>\\..\\runtime\\python.exe -I\r\n"
 """Without -I, Python obeys variables such as PYTHONIOENCODING, which it reads before ._pth."""
-_ENTRY_POINTS = {"licraft": "licraft.__main__", "lmutil": "licraft.cli.lmutil"}
+_ENTRY_POINTS = {"licraft": "licraft.__main__", "lmutil": "licraft.cli.flexnet.entry_point"}
 _SCRIPT = """\
 import os, sys
 

@@ -149,7 +149,7 @@ main()
 """
 
 
-@pytest.mark.parametrize(("command", "postponed"), [("free", True), ("--version", False)])
+@pytest.mark.parametrize(("command", "postponed"), [("free", True), ("run", False)])
 def test_only_the_first_garbage_collection_of_a_short_command_is_postponed(command, postponed):
     words = [sys.executable, "-c", COLLECTOR, command, "--help"]
     done = subprocess.run(words, capture_output=True, text=True, check=True)
