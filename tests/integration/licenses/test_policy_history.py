@@ -49,7 +49,7 @@ def test_a_rollback_is_confirmed(make_pool):
         assert "no policy 9, only 3, 2, 1" in pool.licraft("policy", "show", "--number", "9").stderr
         assert "keeps nobody out" in pool.licraft("policy", "rollback").stderr
 
-        bob.checkout("cad")
+        _held = bob.checkout("cad")  # An unreferenced seat causes a warning.
         time.sleep(1.0)  # The checkout must be older than the policy's limit.
         back = ("policy", "rollback", "--to", "1", "--anyway")
         refused = pool.licraft(*back)
