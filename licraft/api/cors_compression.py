@@ -12,6 +12,7 @@ import re
 import zlib
 from collections.abc import AsyncIterator
 from dataclasses import dataclass
+from functools import lru_cache, partial
 from weakref import WeakSet
 
 from msgspec.structs import replace
@@ -26,6 +27,9 @@ _MAX_QUEUED = 8
 """While this many bodies wait for a worker thread, further ones are sent uncompressed."""
 _queued: WeakSet[asyncio.Future[Response]] = WeakSet()
 _GZIP_LEVEL = 6
+_compress = partial(gzip.compress, compresslevel=_GZIP_LEVEL, mtime=0)
+_compress_small = lru_cache(16)(_compress)
+"""Open web UIs get the same few responses again and again."""
 _ACCEPTS_GZIP = re.compile(
     rb"(?:^|,)\s*gzip\s*(?:;\s*q=(?:1|0\.0*[1-9])[0-9.]*\s*)?(?:,|$)", re.IGNORECASE
 )
@@ -105,7 +109,8 @@ class ResponseOptions:
                 replace(response, more=_compress_stream(response.more)), _GZIP_HEADER
             )
         elif self.gzip:
-            body = gzip.compress(response.body, _GZIP_LEVEL, mtime=0)
+            compress = _compress_small if len(response.body) <= _MAX_INLINE_BYTES else _compress
+            body = compress(response.body)
             response = _add_headers(replace(response, body=body), _GZIP_HEADER)
         return self.add_cors_headers(_add_headers(response, _VARY_HEADER))
 

@@ -51,6 +51,7 @@ class Endpoint:
         self._audience = route.audience
         self._is_open = route.access is AccessLevel.OPEN
         self._is_for_clients = route.access is AccessLevel.ANY
+        self._is_change = route.access is AccessLevel.ADMIN and route.method != "GET"
         handler = wrap_with_etag(route)
         self._handler: RouteHandler = (
             ConcurrencyLimit(handler) if route.method == "GET" else handler
@@ -129,6 +130,8 @@ class Endpoint:
         CURRENT_CALLER.set(caller)
         if self.route.access is AccessLevel.ADMIN and isinstance(caller, Caller):
             REQUESTER.set(describe_requester(caller, user, address))
+        if self._is_change:  # For a handler that finishes at once. See `_await_response`.
+            self._server.admin.shared_status.invalidate()
         return None
 
     def handle(
@@ -182,6 +185,9 @@ class Endpoint:
             return done if type(done) is Response else self._encode(done)
         except Exception as error:  # noqa: BLE001  # as in `handle`
             return self._exception_to_response(error)
+        finally:
+            if self._is_change:
+                self._server.admin.shared_status.invalidate()
 
     def _exception_to_response(self, error: Exception) -> Response:
         """Convert an exception from the route's handler to an HTTP error response.

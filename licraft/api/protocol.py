@@ -431,9 +431,8 @@ class HttpServerConnection:
         request.is_complete = True
         self._requests.append(request)
         self._shared.bytes_this_iteration += len(body)
-        self._respond_from_task(
-            request, head.endpoint, head.authorization, response, contextvars.copy_context()
-        )
+        work = self._loop.create_task(response)
+        self._respond_from_task(request, head.endpoint, head.authorization, work)
         self._process_requests()
 
     # Sequential request processing
@@ -540,6 +539,7 @@ class HttpServerConnection:
         self._cache_routing(request, routed)
         context = self._shared.context.copy()
         response = context.run(routed.handle, bytes(request.body))
+        is_stream = isinstance(response, Response)
         if isinstance(response, Response):
             if response.more is None or request.method == "HEAD":
                 self._send_response(request, response)
@@ -550,18 +550,23 @@ class HttpServerConnection:
             response = self._stream_response(request, response)
         elif routed.relay is not None:
             response = self._stream_if_needed(request, response)
-        self._respond_from_task(request, routed.endpoint, routed.authorization, response, context)
+        # Most reads finish without waiting, and then need no task that watches their caller.
+        is_read = request.method == "GET" and routed.relay is None and not is_stream
+        work = asyncio.Task(response, loop=self._loop, context=context, eager_start=is_read)
+        if work.done() and not (work.cancelled() or work.exception()):
+            self._shared.tasks_this_iteration += 1
+            self._send_response(request, work.result())
+        else:
+            self._respond_from_task(request, routed.endpoint, routed.authorization, work)
 
     def _respond_from_task(
         self,
         request: Request,
         endpoint: Endpoint,
         authorization: bytes | None,
-        response: PendingResponse,
-        context: contextvars.Context,
+        work: asyncio.Task[Response],
     ) -> None:
-        """Run a handler that has to wait, and send its response when it has finished."""
-        work = self._loop.create_task(response, context=context)
+        """Send the response of a handler that has to wait, when it has finished."""
         self._shared.tasks_this_iteration += 1
         self._disconnected = self._loop.create_future()
         may_wait = not (

@@ -39,6 +39,7 @@ from licraft.server.admin.views.pool_views import PoolViews
 from licraft.server.admin.views.product_views import ProductViews
 from licraft.server.admin.views.seat_counter import SeatCounter
 from licraft.server.admin.views.setup_progress import SetupProgress
+from licraft.server.admin.views.shared_status import SharedPoolStatus
 from licraft.server.admin.views.site_views import SiteViews
 from licraft.server.admin.views.usage_history import UsageHistory
 from licraft.server.admin.views.usage_reports import UsageReportService
@@ -635,6 +636,7 @@ class AdminComponents:
             policy_evaluator,
         )
         self.feature_changes = FeatureChangeFeed(context, views)
+        self.shared_status = SharedPoolStatus(context, lease, grants, views.pool_status)
         self.release_requests = ReleaseRequests(context, grants, ledger_sync, events)
         self.self_release = OwnCheckoutsHandler(
             context,

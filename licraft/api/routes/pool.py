@@ -21,7 +21,7 @@ def get_pool_status(server: LicenseServer, _: Mapping[str, str]) -> PoolView:
 
     Alerts about weak secrets are shown only to administrators, including read-only ones.
     """
-    view = server.admin.views.pool_status()
+    view = server.admin.shared_status.get()
     view = view if get_caller().sees_history else redact_admin_alerts(view)
     return replace(view, health=judge_pool(view))
 

@@ -228,6 +228,7 @@ class FakeLicenseServer:
                 **dict.fromkeys(("apply_file", "refresh", "accept"), UpdateResult),
             ),
             pool_held=MagicMock(),
+            shared_status=SimpleNamespace(get=lambda: self.pool_status(), invalidate=lambda: None),
             feature_changes=stub_component(changes_since=FeatureChanges),
             administrators=stub_component(
                 list_administrators=AdministratorList, add=AdministratorToken
