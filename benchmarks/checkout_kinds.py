@@ -35,8 +35,11 @@ If DIR is a virtual environment or an unpacked archive, the other build runs on 
 `--compare` selects the rows. `--archive DIR` puts an unpacked archive (`make archive`) in the place
 of this build, and by default compares only plain checkouts.
 
+`--instructions` counts the server's instructions for a plain and a proved cycle instead, which also
+works on a busy machine. It needs Valgrind (see `support/instruction_counts.py`).
+
 Usage: python -m benchmarks.checkout_kinds [--only proof leveled] [--https] [--seconds 1] [--runs 7]
-       [--against DIR [--compare plain proof] [--archive DIR]] [--json FILE]
+       [--against DIR [--compare plain proof] [--archive DIR]] [--instructions] [--json FILE]
 """
 
 import argparse
@@ -56,6 +59,7 @@ from threading import Barrier
 
 from benchmarks.support.controls import Ratio, compare, control_name, run_interleaved
 from benchmarks.support.full_pool import SHARED_FEATURE, hold_every_kind_of_seat, install_everything
+from benchmarks.support.instruction_counts import count_instructions
 from benchmarks.support.load_generator import (
     LoadResult,
     Workload,
@@ -358,6 +362,7 @@ def _parse_options() -> argparse.Namespace:
         "--compare", nargs="+", choices=_COMPARED_WITH_OTHER_BUILD, help="rows for --against"
     )
     parser.add_argument("--archive", type=Path, help="unpacked archive to compare with --against")
+    parser.add_argument("--instructions", action="store_true", help="count instructions instead")
     options = parser.parse_args()
     if options.archive and not (options.against and (options.archive / "bin/licraft").exists()):
         parser.error("--archive needs an unpacked archive, and --against")
@@ -376,9 +381,25 @@ def _parse_options() -> argparse.Namespace:
     return options
 
 
+def _report_instructions(options: argparse.Namespace) -> None:
+    own = count_instructions(None)
+    other = count_instructions(options.against) if options.against else {}
+    rows = [
+        [kind, f"{used:,.0f}", f"{own['plain'] / used:.2f}"]
+        + ([f"{other[kind]:,.0f}", f"{used / other[kind]:.3f}"] if other else ["", ""])
+        for kind, used in own.items()
+    ]
+    heads = ["Checkout", "Instructions", "Rate ratio", "The other build's", "Ratio to that"]
+    what = "One server's instructions for a checkout and its checkin:"
+    report_results(options, what, heads, rows, {"this build": own, "other build": other})
+
+
 def main() -> None:
     """Run the benchmark, print the table, and write the JSON results."""
     options = _parse_options()
+    if options.instructions:
+        _report_instructions(options)
+        return
     results = measure(options.only, options.seconds, options.runs, https=options.https)
     if options.against:
         results |= compare_builds(

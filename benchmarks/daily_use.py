@@ -4,13 +4,17 @@ Each installation runs its own server with HTTPS, and gets the same features, ho
 named users (`support/busy_pool.py`). Runs are interleaved and use cached bytecode. Ratios are to a
 Python program that makes one HTTPS request. Output goes to a pipe, unless the row says otherwise.
 
+The servers are measured first (`support/server_load.py`): idle, beside an empty one, and with 200
+open pages and one checkout a second. --only selects the servers or the commands.
+
 --other names the Python of another installation of licraft. --scale 1 is a pool of the usual size.
 
-Usage: python -m benchmarks.daily_use [--runs 7] [--scale 10] [--other PYTHON] [--json FILE]
+Usage: python -m benchmarks.daily_use [--runs 7] [--scale 10] [--other PYTHON]
+       [--only servers] [--seconds 20] [--json FILE]
 """
 
 import sys
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack
 from functools import partial
 from itertools import count
@@ -20,7 +24,8 @@ from statistics import median
 from benchmarks.support.busy_pool import LARGE, run_busy_pool
 from benchmarks.support.controls import compare, control_name, run_interleaved
 from benchmarks.support.process_times import BASELINE, build_baseline_command, time_process
-from benchmarks.support.reporting import make_argument_parser, report_results
+from benchmarks.support.reporting import format_table, make_argument_parser, report_results
+from benchmarks.support.server_load import ServerLoad, measure_servers
 from benchmarks.support.systems import Cluster
 
 _OTHER = ", other"
@@ -65,16 +70,35 @@ def _create_trials(python: Path, pool: Cluster) -> dict[str, Trial]:
     }
 
 
+def format_server_table(loads: Sequence[ServerLoad]) -> str:
+    """Return a table with a column for this installation, and one for the other."""
+    rows = {
+        "empty server": [each.empty for each in loads],
+        "idle server": [each.idle for each in loads],
+        "idle, relative to empty": [each.idle / each.empty for each in loads],
+        "200 open pages": [each.pages for each in loads],
+        "pages, relative to the other": [each.pages / loads[-1].pages for each in loads],
+    }
+    cells = [[name, *(f"{value:.2f}" for value in row)] for name, row in rows.items()]
+    return format_table(["% of a core", "this", "the other"][: 1 + len(loads)], cells)
+
+
 def main() -> None:
     """Run the benchmark, print the table, and write the JSON results."""
     parser = make_argument_parser(__doc__)
     parser.add_argument("--runs", type=int, default=7)
     parser.add_argument("--scale", type=int, default=LARGE)
     parser.add_argument("--other", type=Path, metavar="PYTHON")
+    parser.add_argument("--only", choices=("servers", "commands"))
+    parser.add_argument("--seconds", type=int, default=20, help="of each phase of the servers")
     options = parser.parse_args()
     pythons = filter(None, (Path(sys.executable), options.other))
     with ExitStack() as stack:
         pools = {each: stack.enter_context(run_busy_pool(each, options.scale)) for each in pythons}
+        if options.only != "commands":
+            print(format_server_table(measure_servers(pools, options.seconds)), end="\n\n")
+        if options.only == "servers":
+            return
         used_ms = measure_commands(pools, options.runs)
     rows = [
         [
