@@ -10,6 +10,7 @@ const NAME_KEY = "licraft-name";
 const TIMEOUT_MS = 8000;
 const KEY_RETRY_MS = 1000;
 const KEY_RETRIES = 20;
+const OLDER_SERVER = "The responding server runs an older release. Use its own web UI, or finish the upgrade.";
 
 export const GUEST = "guest";
 export const CLIENT = "client";
@@ -56,6 +57,7 @@ export class ApiError extends Error {
   constructor(status, problem) {
     super(problem.detail || problem.title || `the server responded with status ${status}`);
     if (status === 412) this.message = formatTimesIn(capitalize(this.message)).replace(/\.?$/, ".");
+    if (this.message.includes("openapi.json lists the endpoints")) this.message = OLDER_SERVER;
     this.status = status;
     this.code = problem.code || "";
     this.field = problem.field || "";

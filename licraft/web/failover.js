@@ -27,13 +27,14 @@ function isReachable(url, mode) {
   );
 }
 
-/** Find the first other server that responds, in the priority order that clients use. */
+/** Find the first other server that responds, in the priority order that clients use. In a rolling upgrade, prefer this release. */
 async function findOtherServer(mode) {
   if (usesPublicUrl(pool.value)) return undefined; // The load balancer fails over.
-  const { priority, servers, server: connected } = pool.value;
+  const { priority, servers, server: connected, version } = pool.value;
   const others = priority
     .filter((name) => name !== connected)
-    .map((name) => servers.find((server) => server.name === name));
+    .map((name) => servers.find((server) => server.name === name))
+    .sort((a, b) => (b.version === version) - (a.version === version));
   const result = await Promise.all(others.map(({ url }) => isReachable(`${url}/`, mode)));
   return others[result.indexOf(true)];
 }

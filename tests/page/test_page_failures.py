@@ -163,6 +163,25 @@ def test_an_open_dialog_submits_to_the_failover_server(open_ui, pool):
     expect(feature_row(page, "mesh")).to_be_visible()
 
 
+@pytest.mark.browser_errors(OUTAGE, "404 .*/v1/changes/drain.*")
+def test_a_page_prefers_a_server_of_its_own_release_and_explains_an_older_one(open_ui, pool):
+    def make_alpha_older(route):
+        view = pool.get("beta", "/v1/pool").body | {"server": "gamma"}
+        view["servers"][0]["version"] = "1.2.0"
+        route.fulfill(json=view)
+
+    page = open_ui("#/servers", at="gamma")
+    page.route(f"{pool.urls['gamma']}/v1/pool*", make_alpha_older)
+    expect(page.get_by_text("version 1.2.0")).to_be_visible()
+    page.route(f"{pool.urls['gamma']}/**", lambda route: route.abort())
+    expect(page.locator(".live")).to_contain_text("live from beta")
+    unknown = {"detail": "there is no /v1/changes/drain; /v1/openapi.json lists the endpoints"}
+    page.route("**/v1/changes/*", lambda route: route.fulfill(status=404, json=unknown))
+    page.get_by_role("link", name="Overview").click()
+    click_buttons(page, "Drain alpha")
+    expect(page.get_by_role("dialog")).to_contain_text("runs an older release")
+
+
 @pytest.mark.browser_errors(OUTAGE, NO_TOKEN)
 def test_signing_out_after_a_failover_redirects_to_a_running_server(open_ui, pool):
     page = open_ui("#/holders", at="gamma")
