@@ -19,7 +19,7 @@ _ACTIONS = {
     "record_refused_tokens": "was refused {tokens} at {server}, most recently because {reason}",
     "assign_user": "added {user} to the named users of {feature}",
     "remove_user": "removed {user} from the named users of {feature}",
-    "remove_authorization": "revoked a checkout of an unknown holder",
+    "remove_authorization": "tried to revoke a checkout that no server reported",
     "remove_authorization holder": "revoked {seats} from {holder}",
     "serve_first": "moved {holder} to the front of the queue for {feature}",
     "end_kept": "wrote off the offline seats {id} of {feature}",

@@ -83,7 +83,7 @@ def test_licensed_seats_name_their_feature_and_a_refusal_its_code():
         (c.SetDistribution(CAD, ((ALPHA, 10), (BETA, 20))), "distributed cad: alpha 10, beta 20|"),
         (c.SetDistribution(CAD, ()), "cleared the distribution of cad|"),
         (c.RecordRevocation("x", "1 of cad, {a}=b@ws1"), "revoked 1 seat of cad from {a}=b@ws1|"),
-        (c.RecordRevocation("x", ""), "revoked a checkout of an unknown holder|"),
+        (c.RecordRevocation("x", ""), "tried to revoke a checkout that no server reported|"),
         (c.ServeFirst("x" * 500, "1 of cad, ann"), "serve first id xxx|"),
         (
             SetPool(shown_as="a+b", public=True),
