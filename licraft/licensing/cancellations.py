@@ -25,11 +25,11 @@ def make_cancellation(
 
     Without a `last_day`, the sale has moved, and goes on in another pool or on another machine.
     """
-    digest = hashlib.sha256(f"{code.feature} {code.id} {last_day}".encode()).hexdigest()
+    subject = f"{key.public.fingerprint} {code.feature} {code.id} {last_day}"
     text = make_code(
         key,
         **{name: getattr(code, name) for name in _COPIED_FIELDS},
-        id=f"cancel-{digest[:16]}",
+        id=f"cancel-{hashlib.sha256(subject.encode()).hexdigest()[:16]}",
         count=1,
         replaces=others,
         expires=CANCELLATION_EXPIRES,

@@ -24,7 +24,7 @@ from licraft.core.licenses.license import (
     license_code_statuses,
 )
 from licraft.errors import LicenseError
-from licraft.licensing.cancellations import Cancellations, last_day_of
+from licraft.licensing.cancellations import Cancellations, last_day_of, make_cancellation
 from licraft.licensing.codes import (
     KEY_ID_SUFFIX,
     MAX_ID_CHARS,
@@ -629,6 +629,11 @@ class SalesHistory:
                 warn(f"{sale.code.id} for {sale.customer} is skipped: the old key did not sign it")
         if current and not found:
             raise LicenseError("the old key signed none of the current codes: is it the right key?")
+        # A customer may not have installed a cancellation yet, and files have only the new key's.
+        for sale in (s for s in self.list_sales(customer) if not is_grace_over(s, self.today)):
+            for old in (c for c in self.canceled.list_voiding(sale.code) if vendor_of(c, old_keys)):
+                made = make_cancellation(key, sale.code, last_day_of(old), old.replaces or ())
+                self.record_external_code(sale.customer, made)
         return list(dict.fromkeys(found))
 
     def record_request(self, sale: Sale, request: PoolRequest) -> None:

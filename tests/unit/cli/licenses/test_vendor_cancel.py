@@ -83,6 +83,18 @@ def test_a_canceled_sale_is_not_renewed_delivered_or_reissued(binding):
     assert {code.id[0] for code in codes_in(reissued)} == {"b"}
 
 
+def test_a_customer_still_gets_a_cancellation_after_a_change_of_keys():
+    sell()
+    run(f"{CANCEL} a --expires {day(5)} --yes")
+    write_keys(Path("new"))
+    reissue = "reissue --key new/vendor.key --old-pub vendor.pub --out mail"
+    run(reissue)
+    assert summarize(Path("mail/acme.pool.lic").read_text()) == ([day(5)], ["a"])
+    before = Path("sales.csv").read_bytes()
+    run(reissue)
+    assert Path("sales.csv").read_bytes() == before
+
+
 @pytest.mark.parametrize(
     ("days", "sent"),
     [(5, ([5], ["a", "a:"])), (20, ([20], ["a:"])), (30, ([20, 30], ["a:"])), (40, ([20, 40], []))],
