@@ -44,7 +44,9 @@ def check_quota_use(state, request, detail):
 
 def read_why(client, check, units):
     """Return the figures in a dry run, and in what `licraft why` prints for it."""
-    connection = Connection(check=lambda *_: check, queue=lambda *_, **__: QueueList([], 0, {}, []))
+    connection = Connection(
+        check=lambda *_, **__: check, queue=lambda *_, **__: QueueList([], 0, {}, [])
+    )
     text = connection.run(
         why,
         feature=check.feature,
