@@ -49,7 +49,7 @@ _PRESENT_ONLY = Audience(frozenset([GUEST, CLIENT, HELPDESK]), needs_names=True)
 _NAMELESS = Audience(frozenset([GUEST, CLIENT, HELPDESK]))
 _UNREDACTED_ROUTES = ("features", "feature", "feature_changes", "history", "transfers")
 _ROUTES_WITH_NAMES = (
-    *("list_authorizations", "queue", "check", "rules"),
+    *("list_authorizations", "queue", "check", "rules", "reservations"),
     *("offline", "bookings", "asks", "ask", "named_users"),
 )
 _RECENT_DENIALS_S = 15 * 60

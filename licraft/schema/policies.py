@@ -74,6 +74,13 @@ class RuleList(Struct):
     """The number of rules that apply to the feature."""
 
 
+class ReservationList(Struct):
+    """Response of `GET /v1/reservations`."""
+
+    features: dict[str, list[RuleView]]
+    """The rules that have idle reserved seats, among the first 100 rules of each feature."""
+
+
 class PolicyDocument(Struct):
     """`GET /v1/policy`: the installed feature access rules."""
 

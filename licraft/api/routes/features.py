@@ -31,7 +31,7 @@ from licraft.schema.features import (
     FeatureView,
 )
 from licraft.schema.fields import JobName, ShortText
-from licraft.schema.policies import RuleList
+from licraft.schema.policies import ReservationList, RuleList
 from licraft.schema.problems import Problem
 from licraft.server.license_server import LicenseServer
 
@@ -126,6 +126,16 @@ ROUTES: tuple[Route, ...] = (
         parameters=(FEATURE,),
     ),
     Route(
+        name="reservations",
+        method="GET",
+        path="/v1/reservations",
+        access=AccessLevel.ANY,
+        summary="List the policy rules that have idle reserved seats, for all features",
+        handler=lambda server, *_: server.admin.views.list_reservations(),
+        responses={200: ReservationList},
+        problems={},
+    ),
+    Route(
         name="check",
         method="GET",
         path="/v1/features/{name}/check",
@@ -201,6 +211,11 @@ ROUTES: tuple[Route, ...] = (
 )
 
 EXAMPLES: dict[str, Any] = {
+    "ReservationList": {
+        "features": {
+            "cad": [{"line": 16, "text": "reserve cad for ann: 2", "people": "ann", "idle": 2}]
+        }
+    },
     "FeatureChanges": {
         "cursor": "alpha.1797854400.125.17",
         "whole": False,

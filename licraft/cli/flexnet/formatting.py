@@ -98,8 +98,10 @@ def format_report_time(moment: datetime) -> str:
 
 def format_start_time(moment: datetime) -> str:
     """Format the start time of a checkout, for example `Fri 12/18 9:02`."""
-    return f"{_DAYS[moment.weekday()]} {moment.month}/{moment.day} {moment.hour}:{moment:%M}"
+    return f"{_DAYS[moment.weekday()]} {moment.month}/{moment.day} {moment.hour}:{moment.minute:02}"
 
 
 def _strip_accents(text: str) -> str:
+    if text.isascii():
+        return text
     return "".join(c for c in unicodedata.normalize("NFKD", text) if not unicodedata.combining(c))

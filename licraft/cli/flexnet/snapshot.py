@@ -24,7 +24,7 @@ from licraft.cli.flexnet.report import (
     LicenseLine,
     LicenseServerSystem,
 )
-from licraft.errors import NotAuthorized
+from licraft.errors import Denied, NotAuthorized
 from licraft.errors import UnknownFeature as NoSuchFeature
 from licraft.schema.checkouts import AuthorizationView, ClientInfo
 from licraft.schema.features import FeatureView
@@ -74,7 +74,7 @@ class OfflineAndReservedSeats:
                 client.offline()
                 if is_product_in_use or any(f.seat_counts.offline for f in features)
                 else [],
-                {f.feature: client.rules(f.feature).rules for f in features if f.reserved},
+                _fetch_rules(client, [f.feature for f in features if f.reserved]),
                 client.bookings()
                 if is_product_in_use or any(f.seat_counts.booked for f in features)
                 else [],
@@ -100,10 +100,11 @@ class OfflineAndReservedSeats:
         for rule in rules:
             if rule.idle:
                 yield FlexnetReservation(rule.idle, *_format_reservation_owner(rule.people), server)
-        # A rule that reserves a product is not among the rules of its units.
+        # Only the first rules are listed, and one that reserves a product is not among them.
         rest = feature.reserved - sum(rule.idle for rule in rules)
-        if feature.products and rest > 0 and not self.is_hidden:
-            yield FlexnetReservation(rest, "GROUP", "products", server)
+        if rest > 0 and not self.is_hidden:
+            owner = "products" if feature.products else "other_rules"
+            yield FlexnetReservation(rest, "GROUP", owner, server)
         for booking in self.bookings:
             idle = sum(_count_idle_booked(each, feature) for each in booking.features)
             if booking.state == "booked" and idle:
@@ -286,6 +287,17 @@ def assign_handles(
     for checkout in sorted(checkouts, key=lambda each: (each.granted_at, each.id)):
         first, second = formatting.derive_handles(checkout.id)
         yield checkout, first if times[first] == 1 else second
+
+
+def _fetch_rules(client: Client, features: list[str]) -> dict[str, list[RuleView]]:
+    """Fetch the rules that reserve seats of `features`, in one request if the server can."""
+    if len(features) > 1:
+        try:
+            return client.reservations()
+        except Denied as error:
+            if error.code != "not_found":  # The server runs licraft 1.2.
+                raise
+    return {name: client.rules(name).rules for name in features}
 
 
 def _list_checkouts(

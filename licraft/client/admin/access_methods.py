@@ -29,7 +29,9 @@ from licraft.schema.policies import (
     PolicyRequest,
     PolicyRollbackRequest,
     PolicyVersion,
+    ReservationList,
     RuleList,
+    RuleView,
 )
 
 _LDAP_KEY = re.compile(r"""(?m)^(?![ \t]*#).*\bldap["']?[ \t]*:""")
@@ -52,6 +54,10 @@ class AsyncAccessMethods(AsyncMethodsBase):
         seats that count toward it (`held`), and the unused seats that it reserves (`idle`).
         """
         return await self._send_request("GET", build_path("features", feature, "rules"), RuleList)
+
+    async def reservations(self) -> dict[str, list[RuleView]]:
+        """Return the policy rules that have idle reserved seats, by feature."""
+        return (await self._send_request("GET", "/v1/reservations", ReservationList)).features
 
     async def install_policy(self, text: str, *, anyway: bool = False) -> PolicyInstalled:
         """Install a policy on the pool.
@@ -144,6 +150,7 @@ class AccessMethods(MethodsBase):
 
     policy = make_blocking(AsyncAccessMethods.policy)
     rules = make_blocking(AsyncAccessMethods.rules)
+    reservations = make_blocking(AsyncAccessMethods.reservations)
     install_policy = make_blocking(AsyncAccessMethods.install_policy)
     preview_policy = make_blocking(AsyncAccessMethods.preview_policy)
     policy_history = make_blocking(AsyncAccessMethods.policy_history)

@@ -21,6 +21,7 @@ from support.tokens.token_pool import check_out, run_token_pool
 from licraft.cli.common import unattended_connections
 from licraft.cli.lmutil import main as lmutil_main
 from licraft.cli.main import main as licraft_main
+from licraft.client import AsyncClient
 
 pytest_plugins = ["support.real.pool_fixtures"]
 
@@ -376,3 +377,28 @@ def test_status_lists_prices_below_the_features(token_pool):
     table = [line.split()[:5] for line in shown.stdout.partition("PRODUCT")[2].splitlines()[1:]]
     assert ["sim", "units", "25", "1", "25"] in table
     assert ["solve", "units", "1:5,4:8,9:12", "11", "20"] in table
+
+
+def test_reservations_of_all_features_take_one_request_unless_the_server_is_older(
+    make_pool, tmp_path, monkeypatch
+):
+    pool = make_pool({"cad": 200, "sim": 30, "cam": 7}, servers=1)
+    rules = [f"- {{reserve: cad, for: user{n}, seats: 1}}" for n in range(103)]
+    rules.append("- {reserve: sim, for: host ws12, seats: 4}")
+    (tmp_path / "policy.yaml").write_text("\n".join(["number: 1", "rules:", *rules]))
+    assert pool.licraft("policy", "install", str(tmp_path / "policy.yaml")).returncode == 0
+    send, paths, renamed = AsyncClient._send_request, [], {}
+
+    def record(self, method, path, *more, **options):
+        paths.append(path)
+        return send(self, method, renamed.get(path, path), *more, **options)
+
+    monkeypatch.setattr(AsyncClient, "_send_request", record)
+    shown = lmstat(pool, "-a").partition("Feature usage info:")[2]
+    assert "Total of 103 licenses in use" in shown
+    assert "3 RESERVATIONs for GROUP other_rules" in shown
+    assert "4 RESERVATIONs for HOST ws12" in shown
+    assert not [path for path in paths if path.endswith("/rules")]
+
+    renamed["/v1/reservations"] = "/v1/not-in-this-release"
+    assert lmstat(pool, "-a").partition("Feature usage info:")[2] == shown

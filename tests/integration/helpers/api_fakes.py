@@ -79,6 +79,7 @@ from licraft.schema.policies import (
     PolicyInstalled,
     PolicyPreview,
     PolicyRequest,
+    ReservationList,
     RuleList,
     RuleView,
 )
@@ -438,6 +439,9 @@ class FakeLicenseServer:
 
     def list_rules(self, feature: str) -> RuleList:
         return RuleList(3, [RuleView(2, "deny cad for host ws66", "host ws66")], 1)
+
+    def list_reservations(self) -> ReservationList:
+        return ReservationList({"cad": [RuleView(2, "reserve cad for ann: 1", "ann", 0, 1)]})
 
     async def install_policy(self, request: PolicyRequest) -> PolicyInstalled | Problem:
         self.installed.append(request.text)

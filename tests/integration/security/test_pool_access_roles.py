@@ -183,7 +183,7 @@ def test_public_names_show_users_but_not_administrator_activity(busy):
     assert found.keys() - {"healthz", "readyz", "me"} == {
         *("pool", "features", "feature", "feature_changes", "history"),
         *("check", "list_authorizations", "queue", "denials", "failovers", "transfers"),
-        *("rules", "offline", "bookings", "asks", "ask", "named_users"),
+        *("rules", "reservations", "offline", "bookings", "asks", "ask", "named_users"),
     }
     assert found["queue"]["waiting"][0]["client"]["user"] == "secret-waiter"
     for token in ("", busy.client):  # Of the past, they see only who has just been denied.

@@ -30,7 +30,7 @@ ACCESS = [
         """pool features feature feature_changes history transfers failovers check
         list_authorizations queue denials events""",
     ),
-    ({"guest with names"} | WITH_NAMES, "rules offline bookings asks ask named_users"),
+    ({"guest with names"} | WITH_NAMES, "rules reservations offline bookings asks ask named_users"),
     (WITH_TOKEN, "license metrics"),
     (WITH_NAMES, "policy ldap_groups sites site parent own_seats preview_release"),
     (

@@ -36,7 +36,7 @@ from licraft.schema.features import (
 )
 from licraft.schema.licenses import ConflictView, LicenseDocument, LicenseView, RefusedView
 from licraft.schema.named_users import NamedUserCounts
-from licraft.schema.policies import PolicyDocument, RuleList
+from licraft.schema.policies import PolicyDocument, ReservationList, RuleList
 from licraft.schema.pool import PoolInstanceView, PoolView
 from licraft.schema.problems import Problem
 from licraft.schema.public_client_ids import public_client_info
@@ -268,6 +268,16 @@ class PoolViews:
         if not is_product and (seats is None or seats.is_removed):
             return self._responses.unknown_feature_error(name, self._context.state)
         return self.seat_counter.list_rules(name, seats)
+
+    async def list_reservations(self) -> ReservationList:
+        """Return the rules that have idle reserved seats, letting checkouts run in between."""
+        found = {}
+        for name in sorted(self._context.state.table.features):
+            listed = self.list_rules(name)
+            if isinstance(listed, RuleList) and (idle := [r for r in listed.rules if r.idle]):
+                found[name] = idle
+            await asyncio.sleep(0)
+        return ReservationList(found)
 
     def _build_feature_view(self, seats: FeatureSeats) -> FeatureView:
         """Build the API response that describes one feature and its seats.
