@@ -14,7 +14,6 @@ _EAGER_ARGUMENTS = ("serve", "--watch")
 """With one of these, any command may keep running."""
 _EAGER_IMPORTERS = ("licraft.core.rules", "licraft.client.network")
 """Rules register themselves when they are imported. No import may use up a request's timeout."""
-_FIRST_COLLECTION_OBJECTS = 50_000
 
 
 def speed_up_start(args: list[str]) -> None:
@@ -23,8 +22,10 @@ def speed_up_start(args: list[str]) -> None:
         return
     words = {word.partition("=")[0] for word in args}
     is_short = args[0] not in _EAGER_COMMANDS and words.isdisjoint(_EAGER_ARGUMENTS)
-    if is_short or args[0] == "exec":
-        _postpone_garbage_collection()
+    if is_short:
+        _postpone_garbage_collection(500_000)
+    elif args[0] == "exec":
+        _postpone_garbage_collection(50_000)  # It keeps its memory for as long as its job runs.
     if is_short and sys.version_info >= (3, 15):
         sys.set_lazy_imports_filter(_may_import_lazily)
         sys.set_lazy_imports("all")
@@ -41,13 +42,13 @@ def _may_import_lazily(importer: str | None, _module: str, _names: object) -> bo
     return package == "licraft" or package in sys.stdlib_module_names
 
 
-def _postpone_garbage_collection() -> None:
-    """Skip the collections during imports and at exit, which find almost no garbage.
+def _postpone_garbage_collection(objects: int) -> None:
+    """Skip the collections for the first `objects` and at exit, which find almost no garbage.
 
     A command that keeps running collects as usual after its first collection. Exit handlers still
     run, but objects in reference cycles are not finalized at exit.
     """
     usual = gc.get_threshold()
-    gc.set_threshold(_FIRST_COLLECTION_OBJECTS)
+    gc.set_threshold(objects)
     gc.callbacks.append(lambda *_: gc.set_threshold(*usual))
     atexit.register(gc.freeze)
