@@ -87,7 +87,7 @@ def test_licensed_seats_name_their_feature_and_a_refusal_its_code():
         (c.ServeFirst("x" * 500, "1 of cad, ann"), "serve first id xxx|"),
         (
             SetPool(shown_as="a+b", public=True),
-            "set the pool's name, guest access|as a+b; public yes",
+            "set the pool's name and guest access|as a+b; public yes",
         ),
     ],
 )
