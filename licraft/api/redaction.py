@@ -9,7 +9,9 @@ it is added to these lists. An anonymized response is rebuilt from only those fi
 nobody.
 """
 
+import hmac
 import re
+import secrets
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from dataclasses import replace
 from inspect import isawaitable
@@ -88,6 +90,7 @@ _SEAT_EVENT_KINDS = {
 }
 _QUOTED_RULE = re.compile(r"`\w+ [^`]* for [^`]*`|(?<=allows )`[^`]*`")
 _MAX_CHECKOUTS = 1000
+_PSEUDONYM_KEY = secrets.token_bytes(32)
 _ANONYMOUS_CLIENT = ClientInfo()
 _NAME_FILTER_PROBLEM = Problem(
     401, DenialCode.NOT_AUTHORIZED, "filtering by name or id needs an access token"
@@ -231,7 +234,7 @@ def _hide_unreached(sites: list[UnreachedSite] | UnsetType) -> list[UnreachedSit
 def _anonymize_checkouts(listing: AuthorizationList) -> AuthorizationList:
     holders = [
         AuthorizationView(
-            _redact_checkout_id(a.id),
+            _redact_checkout_id(a.id) + ("" if is_guest() else _make_pseudonym(a.id)),
             a.feature,
             a.count,
             _ANONYMOUS_CLIENT,
@@ -258,6 +261,11 @@ def _redact_checkout_id(checkout: str) -> str:
     Only the prefix that marks a lingering seat or a booking is kept.
     """
     return next(filter(checkout.startswith, (LINGERING, BOOKING_PREFIX)), "")
+
+
+def _make_pseudonym(checkout: str) -> str:
+    """Return a stand-in for a checkout's ID, because `lmstat` counts equal IDs as one checkout."""
+    return "hidden-" + hmac.digest(_PSEUDONYM_KEY, checkout.encode(), "sha256")[:8].hex()
 
 
 def _list_queue(server: LicenseServer, _: None, params: Mapping[str, str]) -> Awaitable[Any]:

@@ -3,14 +3,16 @@
 import json
 import re
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 
 import httpx
 import msgspec
 import pytest
-from support.real.processes import wait_for
+from support.real.processes import ServerPool, wait_for
 
 from licraft.api.openapi.document import EXAMPLES
 from licraft.api.routes import ROUTES
+from licraft.licensing.codes import make_code
 
 pytest_plugins = ["support.real.pool_fixtures"]
 
@@ -220,6 +222,24 @@ def test_desktops_can_be_given_the_view_of_a_guest(busy):
         assert "secret" not in str([hidden, why, bodies, past_events(busy, busy.client)])
     finally:
         busy.licraft("pool", "set", "--desktops", "names", at="alpha")
+
+
+def test_lmstat_counts_every_checkout_of_a_product_without_names(tmp_path):
+    with closing(ServerPool(tmp_path / "pool", servers=1, ttl_s=600.0)) as pool:
+        pool.start()
+        pool.wait_ready()
+        for code in (
+            make_code(pool.vendor, feature="units", count=100),
+            make_code(pool.vendor, feature="sim", paid_with="units", price=25),
+        ):
+            assert pool.ask("alpha", "POST", "/v1/license/codes", {"code": code}).status == 200
+        for name in ("ann", "bob", "cy"):
+            pool.grant("alpha", "sim", client=client_named(name))
+        assert pool.ask("alpha", "PUT", "/v1/pool", {"client_names": False}).status == 200
+        for feature, in_use in (("units", 75), ("sim", 3)):
+            report = pool.licraft("lmstat", "-f", feature, token=pool.client).stdout
+            assert f"Total of {in_use} licenses in use" in report
+            assert (report.count(", start "), "secret" in report) == (3, False)
 
 
 def test_read_only_role_changes_nothing(busy):
