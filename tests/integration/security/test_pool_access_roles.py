@@ -127,7 +127,8 @@ def allowed_responses(pool, token):
     found = {}
     for call, path, body in example_requests():
         if call.name in ("usage", "usage_summaries", "usage_sites", "personal_data"):
-            url, headers = pool.urls["alpha"] + path, bearer(token)
+            query = "?user=ann" if call.name == "personal_data" else ""
+            url, headers = pool.urls["alpha"] + path + query, bearer(token)
             if httpx.get(url, headers=headers, trust_env=False, timeout=30).status_code == 200:
                 found[call.name] = None
         elif call.name != "events":
