@@ -20,6 +20,7 @@ from functools import partial
 from itertools import count
 from pathlib import Path
 from statistics import median
+from typing import Any
 
 from benchmarks.support.busy_pool import LARGE, run_busy_pool
 from benchmarks.support.controls import compare, control_name, run_interleaved
@@ -54,11 +55,11 @@ def _create_trials(python: Path, pool: Cluster) -> dict[str, Trial]:
         "LICRAFT_CA": str(pool.ca),
     }
 
-    def run(line: str, variables: Mapping[str, str], *, on_terminal: bool = False) -> float:
+    def run(line: str, variables: Mapping[str, str], **options: Any) -> float:
         command = [str(python.with_name("licraft")), *line.format(n=next(numbers)).split()]
-        return time_process(command, variables, on_terminal=on_terminal).cpu_ms
+        return time_process(command, variables, **options).cpu_ms
 
-    return {
+    trials: dict[str, Trial] = {
         "holders, on a terminal": partial(run, "holders", variables, on_terminal=True),
         "holders": partial(run, "holders", variables),
         "server list": partial(run, "server list", variables),
@@ -67,6 +68,15 @@ def _create_trials(python: Path, pool: Cluster) -> dict[str, Trial]:
         "site add": partial(run, f"site add office{{n}} {directory}", {}),
         "vendor code": partial(run, f"vendor code --key {key} --feature cad --count 5", {}),
         "lmstat -a": partial(run, "lmstat -a", variables),
+        "report usage --by user": partial(run, f"report usage --by user {directory}", {}),
+    }
+    if python != Path(sys.executable):  # Release 1.2 does not have the others.
+        return trials
+    return trials | {
+        "policy history": partial(run, f"policy history {directory}", {}),
+        "revoke, preview": partial(run, f"revoke --user user1 {directory}", {}, status=1),
+        "admin add": partial(run, f"admin add a{{n}} --role reads --expires 30d {directory}", {}),
+        "report user": partial(run, f"report user user1 {directory}", {}),
     }
 
 

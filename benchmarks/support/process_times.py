@@ -40,16 +40,25 @@ def build_baseline_command(pool: Cluster) -> list[str]:
 
 
 def time_process(
-    command: Sequence[str], variables: Mapping[str, str], *, on_terminal: bool = False
+    command: Sequence[str],
+    variables: Mapping[str, str],
+    *,
+    on_terminal: bool = False,
+    status: int = 0,
 ) -> ProcessTime:
-    """Run a command with its output in a pipe or on a terminal. Raises if it fails."""
+    """Run a command with its output in a pipe or on a terminal.
+
+    Raises unless it succeeds, or in a pipe exits with `status`.
+    """
     environ = {name: value for name, value in os.environ.items() if not name.startswith("LICRAFT_")}
     environ |= variables
     began = time.perf_counter()
     used = _children_cpu_s()
     if on_terminal:
         _run_on_terminal(command, environ | {"TERM": "xterm-256color"})
-    elif (done := subprocess.run(command, env=environ, capture_output=True)).returncode:
+    elif (
+        done := subprocess.run(command, env=environ, stdin=subprocess.DEVNULL, capture_output=True)
+    ).returncode != status:
         sys.exit(f"{' '.join(command)} failed: {done.stderr.decode()}")
     return ProcessTime((time.perf_counter() - began) * 1e3, (_children_cpu_s() - used) * 1e3)
 
