@@ -69,7 +69,7 @@ class StatusTransitionHandler:
         self._grants.start_incarnation(
             event.incarnation, saved, state.servers[own_name].moved_index, renewed_s
         )
-        self._change_events.emit_server_up(was_orderly=was_orderly)
+        self._change_events.emit_server_up(was_orderly=was_orderly and not is_ledger_lost)
         self._mover.start_incarnation(event.adopted, recalled=saved is not None)
         if is_ledger_lost:
             self._start_recovery(renewed_s, self._ceilings.load(event.previous))

@@ -29,7 +29,7 @@ from licraft.reports.log.log_summary import LogSummary
 from licraft.reports.model.checkout_rows import CheckoutStatus
 from licraft.reports.model.periods import ReportPeriod
 from licraft.reports.model.site_usage import find_outdated_features
-from licraft.schema.events import LINGERING
+from licraft.schema.events import LINGERING, ORDERLY
 from licraft.schema.usage_report import SiteUsageLog
 from licraft.util.user_host_matching import matches_user
 
@@ -115,6 +115,9 @@ class CheckoutReplay(ABC):
         self._reclaims = defaultdict[str, list[datetime]](list)
         self._interruptions = defaultdict[str, list[datetime]](list)
         """The times at which each server went down or came up, and so may have lost its ledger."""
+        self._failures = defaultdict[str, list[datetime]](list)
+        """The `_interruptions` other than orderly restarts, which lose no events."""
+        self._down_since: dict[str, datetime] = {}
         self._lapses = defaultdict[str, list[datetime]](list)
         """The times by which all checkouts of each server had expired, because of an outage."""
         self._gaps: list[datetime] = []
@@ -263,6 +266,8 @@ class CheckoutReplay(ABC):
         if event.kind in ("reclaimed", "server"):
             times = self._reclaims if event.kind == "reclaimed" else self._interruptions
             insort(times[event.other], event.time)
+            if event.kind == "server":
+                self._record_failure(event)
             if event.overdue_s:
                 insort(self._lapses[event.other], event.time - timedelta(seconds=event.overdue_s))
             # When a server loses checkouts, the log has only their grants and no ends.
@@ -281,6 +286,15 @@ class CheckoutReplay(ABC):
                 self._unreadable.append(event.text)
             elif self._begin <= event.time < self._end + _LATE_GAPS:
                 self._missing += event.count
+
+    def _record_failure(self, event: UsageEvent) -> None:
+        down = self._down_since.pop(event.other, None)
+        if event.reason != ORDERLY:
+            insort(self._failures[event.other], event.time)
+        elif down is not None:
+            self._failures[event.other].remove(down)
+        if event.text.endswith(" is down"):
+            self._down_since[event.other] = event.time
 
     @abstractmethod
     def _add_aggregated_checkouts(self, event: UsageEvent) -> None:
@@ -441,7 +455,7 @@ class CheckoutReplay(ABC):
         self._note_checkout_and_names_seen(checkout.source_event)
         occasions = [self._gaps]
         if not checkout.offline:
-            occasions.append(self._interruptions.get(checkout.servers[-1], []))
+            occasions.append(self._failures.get(checkout.servers[-1], []))
         firsts = [_first_time_after(times, checkout.last_seen) or until for times in occasions]
         if not self._began_before_period_end(checkout) or not self._matches_user_filter(
             checkout.source_event
@@ -450,7 +464,7 @@ class CheckoutReplay(ABC):
         if min(until, *firsts) >= self._begin:
             firsts += (  # The server that wrote this log may have lost the end even earlier.
                 _first_time_after(times, checkout.last_seen) or until
-                for times in self._interruptions.values()
+                for times in self._failures.values()
             )
             checkout.latest_end = min(until, checkout.latest_end or until, *firsts)
             self._record_checkout(checkout, None, "unknown", None)
