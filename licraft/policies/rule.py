@@ -7,6 +7,7 @@ one that matches a client applies; `allow` and `deny` are treated as one verb fo
 limits apply, and all reservations hold seats back.
 """
 
+import re
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from datetime import tzinfo
@@ -27,6 +28,7 @@ MAX_PRIORITY = 999
 _DEFAULT_WARNING_S = 15 * 60.0
 _MAX_SAY_CHARS = 200
 _MAX_TIME_S = 366 * 86_400.0
+_COMMON_SUBJECT = re.compile(rf"{EVERYONE}|(group|project) [^,]{{1,64}}")
 
 
 @dataclass(frozen=True)
@@ -74,6 +76,12 @@ class PolicyRule:
     def counter_name(self) -> str:
         """The rule's part of the keys of its quota counters, which the replicated state stores."""
         return f"line {self.line}" + (f".{self.index_in_line}" if self.index_in_line else "")
+
+    @property
+    def common_subject(self) -> str:
+        """The `for` key if it is everyone, one group or one project as a whole, otherwise ""."""
+        is_whole = not (self.each or self.each_host or self.exempt.everyone or self.exempt.kinds)
+        return self.people if is_whole and _COMMON_SUBJECT.fullmatch(self.people) else ""
 
     @property
     def is_allow_rule(self) -> bool:

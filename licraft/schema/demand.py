@@ -16,16 +16,18 @@ MIN_WAIT_S = 1.0
 _Count = Annotated[int, Meta(ge=0, le=2**31)]
 
 
-class SharedLimit(Struct, frozen=True, gc=False):
+class SharedLimit(Struct, frozen=True, omit_defaults=True, gc=False):
     """A policy limit that a request counts against.
 
     All requests with the same `key` together are demand for at most `seats` seats.
     """
 
     key: str
-    """Identifies the user, host or group that is limited; a pseudonym in an anonymized log."""
+    """Identifies the user, host or group that is limited; may be a pseudonym."""
     seats: _Count
     """The most seats that they may hold at once."""
+    subject: str = ""
+    """`everyone`, `group NAME` or `project NAME`, if the limit is for all of those together."""
 
 
 class DeniedRequester(Struct, frozen=True, omit_defaults=True, gc=False):

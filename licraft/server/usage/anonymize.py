@@ -2,8 +2,8 @@
 
 A report still needs to know whether the same user is denied repeatedly, and when that user gets
 seats. The events about such a user therefore carry a pseudonym in their `asker` field. It is
-derived with a random key that changes daily and is never written to disk. The name of a policy
-limit gets such a pseudonym too, once a request under it has lacked seats.
+derived with a random key that changes daily and is never written to disk. A policy limit that could
+identify a person gets such a pseudonym too, and is left out until a request under it lacks seats.
 
 Anonymizing an event again keeps its pseudonyms for users.
 """
@@ -93,15 +93,23 @@ class EventAnonymizer:
         self, request: PoolEvent | DeniedRequester, *, was_short: bool, has_names: bool
     ) -> Attribution:
         named = filter(None, (request.limit, *request.other_limits))
-        limits = [SharedLimit(self._pseudonym(each.key), each.seats) for each in named]
+        limits = [self._anonymize_limit(each, has_names=has_names) for each in named]
         if was_short:
             self._awaited_limits.update(each.key for each in limits)
-        kept = tuple(each for each in limits if each.key in self._awaited_limits)
+        kept = tuple(each for each in limits if each.subject or each.key in self._awaited_limits)
         found: Attribution = {"limit": kept[0] if kept else None, "other_limits": kept[1:]}
         if has_names:
             found["groups"] = tuple(self._hide_if_small("group", name) for name in request.groups)
             found["project"] = request.project and self._hide_if_small("project", request.project)
         return found
+
+    def _anonymize_limit(self, limit: SharedLimit, *, has_names: bool) -> SharedLimit:
+        """Keep a limit that says no more than the request's groups and project do."""
+        kind, _, name = limit.subject.partition(" ")
+        is_small = name and has_names and not self._is_large(kind, name)
+        if kind and not is_small:
+            return limit
+        return SharedLimit(self._pseudonym(limit.key), limit.seats)
 
     def _hide_if_small(self, kind: str, name: str) -> str:
         return name if self._is_large(kind, name) else SMALL_GROUPS

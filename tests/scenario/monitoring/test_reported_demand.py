@@ -114,6 +114,32 @@ async def test_demand_is_within_all_limits(wait_s):
         )
         await finish(pool, run_job(pool, "bob", 0, 12.0, count=2), *jobs)
         assert (await report(pool)).enough["100"] == 5
+        assert (await report(pool, 0.0, is_anonymous=True)).enough["100"] == 5
+
+
+@pytest.mark.parametrize(
+    ("rule", "is_kept"),
+    [
+        ("for: everyone, together: 5", True),
+        ("for: group design, together: 5", True),
+        ("for: group solo, together: 5", False),
+        ("for: user ann, together: 5", False),
+        ("for: [group design, user ann], together: 5", False),
+        ("for: everyone, except: user bob, together: 5", False),
+        ("for: group design, each: 5", False),
+        ("for: everyone, each_host: 5", False),
+    ],
+)
+async def test_a_grant_without_names_keeps_only_a_limit_that_identifies_nobody(rule, is_kept):
+    async with InProcessPool(1) as pool:
+        groups = "groups: {design: [ann, bob], solo: [ann]}\n"
+        await install(pool, 2, f"- {{limit: cad, {rule}}}\n", groups)
+        await finish(pool, run_job(pool, "ann", 0, 2.0))
+        events = (each.event for each in pool.server("alpha").events.events_after(0))
+        (grant,) = (each for each in events if each.kind == "granted")
+        assert grant.limit
+        nameless = EventAnonymizer(lambda _, name: name == "design").anonymize(grant)
+        assert nameless.limit == (grant.limit if is_kept else None)
 
 
 @pytest.mark.parametrize("servers", [1, 3])

@@ -90,6 +90,7 @@ class PolicyEvaluator:
         self._recountable_cache: dict[str, bool] = {}
         self._timers_by_address = frozenset[str]()
         self._has_limits_by_address = False
+        self._limit_subjects: dict[str, str] = {}
         self._reservation_keys_cache: dict[str, frozenset[str]] = {}
         self._generation = 0
         self._ldap = LdapMembership()
@@ -213,6 +214,9 @@ class PolicyEvaluator:
         self._has_limits_by_address = any(
             rule.verb == "limit" and _depends_on_address(rule) for rule in policy.rules
         )
+        self._limit_subjects = {
+            rule.counter_name: rule.common_subject for rule in policy.rules if rule.verb == "limit"
+        }
         self._period_s = 60 if policy.has_schedules else _DAY_S
         self._invalidate_caches()
 
@@ -354,7 +358,10 @@ class PolicyEvaluator:
             for key, seats in own.limits if own else ():  # In units, at the price of this request.
                 limits.append((key, seats * count // product.seats))
         found = sorted((min(seats, _MAX_LIMIT), key) for key, seats in limits)
-        logged = tuple(SharedLimit(key, seats) for seats, key in found[:_MAX_LOGGED])
+        logged = tuple(
+            SharedLimit(key, seats, self._limit_subjects.get(key.partition("/")[2], ""))
+            for seats, key in found[:_MAX_LOGGED]
+        )
         return {"limit": logged[0], "other_limits": logged[1:]} if logged else {}
 
     def attribute_checkout(self, checkout: LedgerCheckout) -> tuple[ClientIdentity, Attribution]:
