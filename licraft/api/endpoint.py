@@ -57,6 +57,7 @@ class Endpoint:
             ConcurrencyLimit(handler) if route.method == "GET" else handler
         )
         self._success_status = next(iter(route.responses))
+        self._media_type = route.media_type
         self._decode = _make_body_decoder(route.request)
         forms = (
             () if route.restricted_to else build_redacted_variants(replace(route, has_etag=False))
@@ -159,7 +160,12 @@ class Endpoint:
         return self._await_response(result)
 
     def _encode(self, result: Any) -> Response:
-        status, body = result if type(result) is tuple else (self._success_status, result)
+        if type(result) is tuple:  # Always JSON, which saves a checkout the test for a stream.
+            status, body = result
+            media = ""
+        else:
+            status, body = self._success_status, result
+            media = self._media_type
         # Not a redacted variant of the route, or changing the setting would abort waiting requests.
         if (
             type(body) is Problem
@@ -167,7 +173,7 @@ class Endpoint:
             and not self._server.state.clients_see_names
         ):
             body = hide_quoted_rules(body)
-        return build_response(status, body, self.route.media_type)
+        return build_response(status, body, media)
 
     def _parse_parameters(self, path: Mapping[str, str], query: bytes) -> Mapping[str, str]:
         known = self.route.parameters

@@ -53,7 +53,7 @@ _PREFER = Parameter(
 def _check_out(server: LicenseServer, body: CheckoutRequest, params: Mapping[str, str]) -> object:
     if body.booking or body.feature in server.license_manager.terms.leveled_choices:
         return after_catching_up(server, partial(_check_out_now, server, body, params))
-    return _check_out_now(server, body, params)
+    return _check_out_now(server, body, params) if params else server.checkout(body)
 
 
 def _check_out_now(

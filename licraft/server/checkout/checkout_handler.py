@@ -194,9 +194,10 @@ class CheckoutHandler:
         self, id: str, request: CheckoutRequest, client: ClientIdentity
     ) -> Authorization | None:
         """Grant unused seats with a token that records only their origin, or return None."""
-        if request.feature in self._license_manager.terms.modes:
+        feature = request.feature
+        if feature in self._license_manager.terms.modes:
             return None  # The token must record the options of its seats.
-        queue = self._grants.queue(request.feature)
+        queue = self._grants.queue(feature)
         details = origin_details(request.client, CLIENT_ADDRESS.get(), request.version)
         granted = self._grants.try_grant(queue, id, request.count, client, details)
         if granted is None:

@@ -237,11 +237,12 @@ class HeartbeatCheckinHandler:
         for token in request.tokens:
             checkout = ledger.find_by_token(token)
             if checkout is not None and not commit:
+                id = checkout.id
                 if self._seat_modes.has_plain_checkin(checkout):
-                    grants.checkin(checkout.id)
+                    grants.checkin(id)
                 else:
                     self._checkin_processor.check_in(checkout, token)
-                released.append(checkout.id)
+                released.append(id)
                 continue
             fields = grants.token_issuer.verify(token) if self.state.is_formed else None
             if fields is None:

@@ -13,17 +13,15 @@ from licraft.licensing.lint import SHARE_ATTRIBUTES
 from licraft.schema.checkouts import CheckoutRequest, ClientInfo
 from licraft.schema.fields import Token
 from licraft.server.seats.token_fields import (
+    MAX_NAME_BYTES,
     NOBODY,
     CheckoutTerm,
     SharerMark,
     TokenDetails,
     client_fields,
-)
-from licraft.server.seats.tokens import (
-    MAX_NAME_BYTES,
-    TokenIssuer,
     fits_in_token,
 )
+from licraft.server.seats.tokens import TokenIssuer
 
 
 @pytest.mark.parametrize(

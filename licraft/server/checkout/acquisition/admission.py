@@ -50,8 +50,13 @@ from licraft.server.license.manager import LicenseManager
 from licraft.server.seats.grants import GrantManager
 from licraft.server.seats.reusable_seat_offers import UNADVERTISED, SeatOffer
 from licraft.server.seats.sharer_rosters import mark_of
-from licraft.server.seats.token_fields import CheckoutTerm, TokenDetails, origin_details
-from licraft.server.seats.tokens import MAX_NAME_BYTES, fits_in_token
+from licraft.server.seats.token_fields import (
+    MAX_NAME_BYTES,
+    CheckoutTerm,
+    TokenDetails,
+    fits_in_token,
+    origin_details,
+)
 
 
 class AdmissionController:

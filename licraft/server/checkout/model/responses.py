@@ -83,13 +83,14 @@ class ResponseBuilder:
 
     def build_grant(self, checkout: LedgerCheckout, ttl_s: float) -> Authorization:
         """Build the response for a granted checkout."""
+        feature = checkout.feature
         second = int(checkout.granted_at_s)
         if second != self._granted_at[0]:
             self._granted_at = (second, format_timestamp(checkout.granted_at_s))
         response = Authorization(
             checkout.id,
             checkout.token,
-            checkout.feature,
+            feature,
             checkout.count,
             self._server,
             ttl_s,
@@ -99,12 +100,11 @@ class ResponseBuilder:
         )
         response.grace = self.grace_s
         product = checkout.product
-        if product is None and checkout.feature in self._license_manager.terms.by_version:
+        if product is None and feature in self._license_manager.terms.by_version:
             response.version, response.options = self._license_manager.terms_for_checkout(
-                checkout.id,
-                checkout.feature,
+                checkout.id, feature
             )
-        expiry = self._license_manager.expiry.upcoming_expiry(checkout.feature)
+        expiry = self._license_manager.expiry.upcoming_expiry(feature)
         if expiry is not None and self._expires_with(checkout, expiry):
             response.expires = str(expiry.day)
             response.expires_in_days = expiry.days

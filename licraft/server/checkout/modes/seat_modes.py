@@ -121,11 +121,12 @@ class SeatModes:
 
         A checkout can outlast the license that let clients share it, or that priced its product.
         """
+        id = checkout.id
         product = checkout.product
         return not (
             self.find_profile(checkout.feature).has_modes
-            or checkout.id in self.sharing.sharers
-            or checkout.id in self.ends.by_id
+            or id in self.sharing.sharers
+            or id in self.ends.by_id
             or (product is not None and self.find_profile(product.feature).has_modes)
         )
 
