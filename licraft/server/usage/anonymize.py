@@ -18,7 +18,7 @@ from licraft.schema.checkouts import ClientInfo
 from licraft.schema.demand import MIN_WAIT_S, Attribution, DeniedRequester, SharedLimit
 from licraft.schema.events import EventKind, PoolEvent
 from licraft.util.blake2 import blake2b
-from licraft.util.user_host_matching import user_host_key
+from licraft.util.user_host_matching import fold_name, user_host_key
 
 KINDS_WITH_SAFE_TEXT = {
     *(EventKind.LEADER, EventKind.SERVER, EventKind.LICENSE, EventKind.MISSED),
@@ -29,17 +29,63 @@ KINDS_WITH_SAFE_TEXT = {
 MIN_GROUP_USERS = 5
 SMALL_GROUPS = "(small)"
 """Replaces the name of a group or project that has fewer users, whom it would identify."""
+_MAX_SMALL_GROUPS = 100_000
 _DAMAGED_LINE = b"damaged\n"
 
 _decode = msgspec.json.Decoder(PoolEvent).decode
 
 
+class LargeGroups:
+    """Finds the groups and projects that have too many users to identify one of them."""
+
+    def __init__(self) -> None:
+        self._large: set[tuple[str, str]] = set()
+        self._users: dict[tuple[str, str], set[str]] = {}
+        """The users of those that are still small."""
+
+    def __call__(self, kind: str, name: str) -> bool:
+        """Return whether the "group" or "project" with this name is large."""
+        return (kind, fold_name(name)) in self._large
+
+    def count(self, event: PoolEvent) -> None:
+        """Count the users that an event names."""
+        if event.client is not None:
+            self._count(event, event.client.user, event.client.host)
+        for requester in event.requesters or ():
+            self._count(requester, requester.user, requester.host)
+
+    def recall(self, event: PoolEvent) -> None:
+        """Count a logged event. If it has no names, its groups and project were large then."""
+        if event.client is None or not (event.client.user or event.client.host):
+            self._large.update(_list_groups(event))
+        self.count(event)
+
+    def _count(self, request: PoolEvent | DeniedRequester, user: str, host: str) -> None:
+        for key in _list_groups(request) - self._large if user or host else ():
+            if len(self._users) >= _MAX_SMALL_GROUPS:  # Clients choose the projects' names.
+                self._users.clear()
+            users = self._users.setdefault(key, set())
+            users.add(next(filter(None, user_host_key(user, host))))
+            if len(users) >= MIN_GROUP_USERS:
+                self._large.add(key)
+                del self._users[key]
+
+
+def _list_groups(request: PoolEvent | DeniedRequester) -> set[tuple[str, str]]:
+    named = (*(("group", name) for name in request.groups), ("project", request.project))
+    return {(kind, fold_name(name)) for kind, name in named if name}
+
+
 class EventAnonymizer:
     """Removes user and host names from the events of one usage log."""
 
-    def __init__(self, is_large: Callable[[str, str], bool] = lambda *_: True) -> None:
-        """`is_large` says whether a name may be kept, given "group" or "project" and the name."""
-        self._is_large = is_large
+    def __init__(self, is_large: Callable[[str, str], bool] | None = None) -> None:
+        """`is_large` says whether a name may be kept, given "group" or "project" and the name.
+
+        By default, a name is kept once the events so far have shown enough users for it.
+        """
+        self.seen_groups = LargeGroups()
+        self._is_large = is_large or self.seen_groups
         self._day = ""
         self._key = b""
         self._denied: set[str] = set()
@@ -50,6 +96,8 @@ class EventAnonymizer:
     def anonymize(self, event: PoolEvent) -> PoolEvent:
         """Return a copy of `event` without user or host names."""
         client = event.client
+        if self._is_large is self.seen_groups:
+            self.seen_groups.count(event)
         if event.time[:10] > self._day:
             self._day = event.time[:10]
             self._key = os.urandom(16)

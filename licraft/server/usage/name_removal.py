@@ -14,10 +14,9 @@ from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from pathlib import Path
 
-from licraft.schema.demand import DeniedRequester
 from licraft.schema.events import PoolEvent
 from licraft.server.events.retention import RetentionPeriod
-from licraft.server.usage.anonymize import MIN_GROUP_USERS, EventAnonymizer, decode_event
+from licraft.server.usage.anonymize import EventAnonymizer, LargeGroups, decode_event
 from licraft.server.usage.log_files import (
     NO_NAMES,
     RESERVE_BYTES,
@@ -33,7 +32,6 @@ from licraft.server.usage.log_files import (
 from licraft.server.usage.site_log_files import list_site_directories
 from licraft.util.atomic_files import fsync_directory
 from licraft.util.portable.files import rename_over
-from licraft.util.user_host_matching import fold_name, user_host_key
 
 _MAX_MONTHS = 13
 """The most work for one process, whose CPU time is limited."""
@@ -64,22 +62,11 @@ def remove_expired_names(usage: Path, period: RetentionPeriod) -> None:
         raise failures[0]
 
 
-def _find_large_groups(files: Iterable[Path]) -> set[tuple[str, str]]:
-    """Return the groups and projects that enough users have in these files, each with its kind."""
-    users = defaultdict[tuple[str, str], set[str]](set)
-
-    def count(request: PoolEvent | DeniedRequester, user: str, host: str) -> None:
-        for kind, name in (*(("group", g) for g in request.groups), ("project", request.project)):
-            key = kind, fold_name(name)
-            if (user or host) and len(users[key]) < MIN_GROUP_USERS:
-                users[key].add(next(filter(None, user_host_key(user, host))))
-
+def _find_large_groups(files: Iterable[Path]) -> LargeGroups:
+    large = LargeGroups()
     for event in _select_events(files, b'"groups":', b'"project":'):
-        if event.client is not None:
-            count(event, event.client.user, event.client.host)
-        for requester in event.requesters or ():
-            count(requester, requester.user, requester.host)
-    return {key for key, found in users.items() if len(found) >= MIN_GROUP_USERS}
+        large.count(event)
+    return large
 
 
 def _select_events(files: Iterable[Path], one: bytes, other: bytes) -> Iterator[PoolEvent]:
@@ -92,16 +79,14 @@ def _select_events(files: Iterable[Path], one: bytes, other: bytes) -> Iterator[
 
 
 def _rewrite_files(
-    files: Iterable[Path], period: RetentionPeriod, large: set[tuple[str, str]]
+    files: Iterable[Path], period: RetentionPeriod, large: LargeGroups
 ) -> list[OSError]:
     """Replace the files at nearly the same moment, and return the errors of those that remain.
 
     Reports relate a denial to the other requests of its day, also to those that came earlier or
     went to a site's parent. All files therefore get the same pseudonyms.
     """
-    anonymizers = defaultdict[str, EventAnonymizer](
-        lambda: EventAnonymizer(lambda kind, name: (kind, fold_name(name)) in large)
-    )
+    anonymizers = defaultdict[str, EventAnonymizer](lambda: EventAnonymizer(large))
     for event in _select_events(files, b'"kind":"denied"', b'"limit":'):
         anonymizers[event.time[:10]].anonymize(event)
     written = {}

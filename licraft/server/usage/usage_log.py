@@ -318,6 +318,8 @@ class UsageLog:
                 # An older release wrote this event with the client's secret ID.
                 event = msgspec.structs.replace(event, client=with_public_id(event.client))
                 line = msgspec.json.encode(event)
+            if self._anonymizer is not None:
+                self._anonymizer.seen_groups.recall(event)
             if event.time < names_from:
                 event = hide_names(event)
                 line = msgspec.json.encode(event)

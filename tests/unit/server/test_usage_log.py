@@ -188,6 +188,21 @@ async def test_old_events_are_deleted_by_the_pool_clock(tmp_path, keep_days):
     assert lines(tmp_path) == [line(16, day=16)]
 
 
+async def test_anonymized_log_names_only_large_groups_also_after_a_restart(tmp_path):
+    for users in (("ann", "ANN", "bob", "cy", "di", "ed"), ("ann",)):
+        events = stream()
+        log = UsageLog(tmp_path, events, names=False)
+        for user in users:
+            own = {"groups": (f"only-{user}", "design"), "project": f"thesis-{user}"}
+            client = ClientInfo("0123456789abcdef", user, "ws1")
+            events.emit(EventKind.GRANTED, feature="cad", client=client, **own)
+        log._replayed_ids.clear()  # Both streams number their events alike.
+        await log.close()
+    found = [msgspec.json.decode(each, type=PoolEvent) for each in lines(tmp_path)]
+    assert [event.groups[1] for event in found] == 5 * ["(small)"] + 2 * ["design"]
+    assert {name for event in found for name in (event.groups[0], event.project)} == {"(small)"}
+
+
 async def test_anonymized_log_has_no_names_but_identifies_repeated_denials(tmp_path):
     events = stream()
     log = UsageLog(tmp_path, events, names=False)

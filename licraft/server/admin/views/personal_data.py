@@ -120,6 +120,8 @@ class _Person:
         for name, token in state.administrators.items():
             if self.is_mentioned(name):
                 text = f"{name} has a personal token ({token.role})"
+                if token.subject:
+                    text += f", created after signing in as {token.subject}"
                 yield PersonalRecord("administrators", name, text, format_timestamp(token.since_s))
 
     def search_holdings(self, state: PoolState) -> Iterator[PersonalRecord]:
