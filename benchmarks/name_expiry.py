@@ -39,7 +39,16 @@ _TIMEOUT_S = 1800.0
 
 def compute_totals(folder: Path) -> list[list[object]]:
     """Return each feature's totals in the year's report."""
-    command = [sys.executable, "-m", "licraft", "report", "usage", *YEAR, "--json", "--dir", folder]
+    command = [
+        sys.executable,
+        "-m",
+        "licraft",
+        "report",
+        "usage",
+        *YEAR,
+        "--json",
+        f"--dir={folder}",
+    ]
     report = json.loads(subprocess.run(command, capture_output=True, check=True).stdout)
     used = (each for each in report["features"] if each["requests"])
     return [[each[name] for name in TOTALS] for each in used]
@@ -61,7 +70,7 @@ def read_queued_s(pool: Cluster) -> float:
 def time_checkouts(pool: Cluster, is_done: Callable[[], object]) -> list[Latency]:
     """Check a seat out and in, with a request every 30 ms, and return their latencies."""
     deadline_s = time.monotonic() + _TIMEOUT_S
-    latencies = []
+    latencies: list[Latency] = []
 
     def post(path: str, body: object) -> httpx.Response:
         time.sleep(0.03)
