@@ -75,8 +75,10 @@ class _Transport(asyncio.Transport):
 
     def __init__(self) -> None:
         super().__init__({"peername": ("127.0.0.1", 1)})
-        self.responses: list[bytes] = []
-        self.write = self.responses.append
+        self.responses: list[bytes | bytearray | memoryview] = []
+
+    def write(self, data: bytes | bytearray | memoryview) -> None:
+        self.responses.append(data)
 
     def is_closing(self) -> bool:
         return False
@@ -94,8 +96,8 @@ def _build_checkout(number: int, vendor: str | None) -> bytes:
     client = {"id": f"{user:036}", "user": f"user{user:04}", "host": "ws12", "pid": 1, "app": "cad"}
     nonce = vendor and build_proof_nonce(f"{number:022}", [vendor])
     request = {"feature": "cad", "nonce": nonce, "count": 1, "wait": 0.0, "version": None}
-    request |= {"id": f"{number:036}", "client": client}
-    return _format_request(b"/v1/authorizations", json.dumps(request).encode())
+    body = json.dumps({**request, "id": f"{number:036}", "client": client})
+    return _format_request(b"/v1/authorizations", body.encode())
 
 
 async def _connect(pool: InProcessPool) -> tuple[HttpServerConnection, _Transport]:
