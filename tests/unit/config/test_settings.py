@@ -84,6 +84,7 @@ def test_minimal_configuration_has_the_documented_defaults():
         "usage_keep_s": None,
         "usage_names": True,
         "audit_keep_s": None,
+        "oidc": None,
         "license_updates": False,
         "notify": {
             "after_s": 120.0,
@@ -126,6 +127,7 @@ def test_every_key_is_read_and_paths_are_relative_to_the_file():
         usage_keep="400d",
         usage_names="90d",
         audit_keep="2d",
+        oidc={"issuer": "https://login.example.com", "client_id": "lic", "roles": {"reads": ["a"]}},
         license_updates=True,
         client_urls=["https://203.0.113.5:7701/"],
         outbound={"proxy": "http://ann:s@proxy:3128", "no_proxy": "chat", "ca_file": "office.crt"},
@@ -181,6 +183,13 @@ def test_every_key_is_read_and_paths_are_relative_to_the_file():
         "usage_keep_s": 34_560_000.0,
         "usage_names": 7_776_000.0,
         "audit_keep_s": 172_800.0,
+        "oidc": {
+            "issuer": "https://login.example.com",
+            "client_id": "lic",
+            "claim": "groups",
+            "scopes": ["openid", "profile"],
+            "roles": {"administers": [], "helpdesk": [], "reads": ["a"]},
+        },
         "license_updates": True,
         "notify": {
             "after_s": 300.0,
