@@ -73,8 +73,8 @@ class BodyDecoder[T]:
                 value = self._decode(_expand_shorthands(body))
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
             raise to_request_error(error) from None
-        # msgspec silently keeps the last of two duplicate keys.
-        may_have_two_keys = body.find(b":") != body.rfind(b":")  # Much faster than `count`.
+        # msgspec silently keeps the last of two duplicate keys. `count` would be much slower.
+        may_have_two_keys = b"," in body and body.find(b":") != body.rfind(b":")
         if may_have_two_keys and (name := _find_duplicate_key(body)) is not None:
             raise InvalidRequestError(
                 f"the name `{name[:_MAX_FIELD_CHARS]}` occurs twice", name[:_MAX_FIELD_CHARS]

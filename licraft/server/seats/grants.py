@@ -8,6 +8,7 @@ priority and then by arrival, so smaller ones pass a large one only under an `ov
 
 from collections.abc import Callable, Container, Mapping
 from operator import attrgetter
+from typing import Final
 
 from msgspec import structs
 
@@ -44,7 +45,7 @@ from licraft.server.seats.waiters import QueueOrder, Waiter
 from licraft.util.clock import Clock
 from licraft.util.hooks import unset_hook
 
-MAX_CHECKOUTS = 2_000_000
+MAX_CHECKOUTS: Final = 2_000_000
 _COMPACTION_S = 3600.0
 """The longest time between compactions, which remove the names of ended checkouts."""
 _LEDGER_FILE_RETRY_S = 10.0

@@ -86,7 +86,6 @@ class AcquireRequest:
         return self.reason is BorrowReason.FAILOVER
 
 
-@dataclass(slots=True)
 class AcquiredCheckout:
     """A granted checkout, with the client's own token and the way in which it was granted.
 
@@ -94,11 +93,20 @@ class AcquiredCheckout:
     its seats are new.
     """
 
-    request: SeatRequest
-    checkout: LedgerCheckout
-    kind: GrantKind
-    server: str = ""
-    code: CodeChoice | None = None
+    # Not a dataclass, because mypyc does not compile a generated constructor.
+    def __init__(
+        self,
+        request: SeatRequest,
+        checkout: LedgerCheckout,
+        kind: GrantKind,
+        server: str = "",
+        code: CodeChoice | None = None,
+    ) -> None:
+        self.request = request
+        self.checkout = checkout
+        self.kind = kind
+        self.server = server
+        self.code = code
 
 
 @dataclass(frozen=True, slots=True)

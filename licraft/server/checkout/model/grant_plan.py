@@ -5,6 +5,7 @@
 
 from dataclasses import dataclass
 from enum import Enum
+from typing import Final
 
 from licraft.core.licenses.named_users import PlaceRequest
 from licraft.core.seats.ledger import LedgerCheckout
@@ -104,7 +105,7 @@ class AdmissionOptions:
     """Set if the client had these seats when an outage began, so that it is served first."""
 
 
-DEFAULT_OPTIONS = AdmissionOptions()
+DEFAULT_OPTIONS: Final = AdmissionOptions()
 UNSHARED = AdmissionOptions(may_share=False)
 
 
@@ -149,7 +150,7 @@ class GrantPlan:
         return self.demand if is_plain and not self.new_user else None
 
 
-FAST_PATH_PLAN = GrantPlan(GrantKind.TAKE_UNUSED, needs_seats=True)
+FAST_PATH_PLAN: Final = GrantPlan(GrantKind.TAKE_UNUSED, needs_seats=True)
 """The plan for most requests: take unused seats, with no quota, sharing or other special
 handling.
 """
