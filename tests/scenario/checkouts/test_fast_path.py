@@ -230,5 +230,7 @@ async def test_the_scan_for_missing_claims_skips_plain_features(monkeypatch):
             return fields
 
         monkeypatch.setattr(missing_claims, "decode_trusted_token", decode)
+        for name in ("alpha", "beta"):  # An idle server does not scan by itself.
+            pool.server(name).clients.quota_claimer.scan_triggers.add(None)
         await pool.advance(2)
         assert decoded == {"limit"}
