@@ -30,7 +30,7 @@ from tests.support.samples.usage_year import write_usage_log
 
 MAX_STALL_S = 0.1
 SEATS = {"probe": 10}
-YEAR = ("--from", "2025-12-01", "--to", "2026-10-31")
+YEAR = ("--from", "2025-12-01", "--to", "2026-09-30")
 """It ends before the log does, whose last checkouts are open until a server starts on it."""
 AFTER_YEAR = "2026-12-02"
 TOTALS = ("feature", "peak", "seat_hours", "requests", "waited", "denied")

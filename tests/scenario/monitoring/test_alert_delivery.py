@@ -39,7 +39,7 @@ TESTED_ELSEWHERE = (
     *("is waiting for its data", "could form a new pool", "the unreadable end of its journal"),
     *("has never started in this pool", "under the rules of an older release"),
     *("for lack of a license proof", "a backup is expected every"),
-    *("a license update from", "license updates from"),
+    *("a license update from", "license updates from", "company sign-in may not work"),
 )
 """Alerts that other files test."""
 

@@ -203,6 +203,18 @@ async def test_a_clock_that_the_pool_does_not_trust_hides_names_and_removes_none
         assert "usage/usage.jsonl.gz" in find_name(pool)
 
 
+async def test_a_failed_removal_raises_an_alert_and_shows_no_names(monkeypatch):
+    monkeypatch.setattr(usage_reports._ReportProcess, "run", lambda *_: (1, b"Permission denied"))
+    async with InProcessPool(1, tick_s=0.5, wall_believed_after_s=0.0) as pool:
+        await pool.install({"cad": 3})
+        await use(pool)
+        await pool.advance(10.0)
+        skip_days(4, pool)
+        views = pool.server("alpha").admin.views
+        await pool.until(lambda: "usage_names_kept" in str(views.pool_status().concerns), "", 600.0)
+        assert NAME.encode() not in await download(pool, "/v1/usage")
+
+
 async def test_only_a_server_with_an_age_deletes_anything_and_its_audit_log_verifies(monkeypatch):
     def make_config(**fields):
         return ServerConfig(**fields, **(AGES if fields["server"] == "alpha" else {}))
