@@ -55,7 +55,7 @@ def test_a_canceled_change_reports_its_result_and_leaves_the_next_dialog_open(op
 
     page = open_ui("#/settings", before=lambda page: page.route("**/v1/administrators", hold))
     press(page, "Add an administrator")
-    page.get_by_label("Name").fill("uwe")
+    page.get_by_role("textbox", name="Name").fill("uwe")
     with page.expect_request(lambda request: request.method == "POST"):
         press(page, "Create token")
     press(page, "Cancel")
