@@ -93,6 +93,7 @@ class Reading:
             offline=lambda: server.clients.offline.list_seats().seats,
             bookings=lambda: server.clients.bookings.list_bookings().bookings,
             rules=server.admin.views.list_rules,
+            reservations=lambda: server.admin.views.list_reservations().features,
             **more,
         )
 
