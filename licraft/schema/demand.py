@@ -27,7 +27,7 @@ class SharedLimit(Struct, frozen=True, omit_defaults=True, gc=False):
     seats: _Count
     """The most seats that they may hold at once."""
     subject: str = ""
-    """`everyone`, `group NAME` or `project NAME`, if the limit is for all of those together."""
+    """The text "everyone", "group NAME" or "project NAME", if they share the limit."""
 
 
 class DeniedRequester(Struct, frozen=True, omit_defaults=True, gc=False):

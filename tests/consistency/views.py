@@ -63,6 +63,15 @@ METRICS = {
 }
 
 
+def run_at_once(coroutine):
+    """Return the result of a coroutine that pauses only to let other tasks run."""
+    try:
+        while True:
+            assert coroutine.send(None) is None
+    except StopIteration as stop:
+        return stop.value
+
+
 @dataclass
 class Reading:
     """What the views showed at one moment."""
@@ -93,7 +102,7 @@ class Reading:
             offline=lambda: server.clients.offline.list_seats().seats,
             bookings=lambda: server.clients.bookings.list_bookings().bookings,
             rules=server.admin.views.list_rules,
-            reservations=lambda: server.admin.views.list_reservations().features,
+            reservations=lambda: run_at_once(server.admin.views.list_reservations()).features,
             **more,
         )
 

@@ -221,6 +221,10 @@ class FakeLicenseServer:
                 get_statement=self.usage_report,
                 list_site_logs=lambda: self._events(""),
             ),
+            read_auditor=SimpleNamespace(
+                audit_stream=lambda lines, *_: lines, audit_report=lambda _: asyncio.sleep(0)
+            ),
+            personal_data=SimpleNamespace(list_records=lambda _: self._events("")),
             backups=SimpleNamespace(create_backup=self.saved, restore=self.restore),
             failovers=SimpleNamespace(records=stub_component(list_all=FailoverList)),
             license_updates=stub_component(
