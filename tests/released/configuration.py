@@ -126,6 +126,7 @@ TRIED: dict[str, list[str]] = {
         *(f"ttl: {value}" for value in ("60s", "1m", "12s", "11.9s", "7d", "7.1d")),
         "{ttl: 200ms, lease: 50ms}",
     ],
+    "audit_keep": ["audit_keep: 400d"],
     "usage_keep": [f"usage_keep: {value}" for value in ("400d", "1d", "23h")],
     "usage_names": ["usage_names: true", "usage_names: false"],
     "license_updates": ["license_updates: true", "license_updates: false"],

@@ -49,7 +49,7 @@ def test_the_commands_find_the_pool_and_its_token_in_the_environment(
     found: list[Any] = []
 
     def client(*arguments: Any, **options: Any) -> None:
-        found.extend(arguments)
+        found.extend((options["connection"].urls, options["connection"].token))
         raise PoolUnavailable("nobody is there")
 
     monkeypatch.setattr(licraft.client, "Client", client)
