@@ -3,7 +3,7 @@
 A real server with `usage_names: 1d` gets a year's log with names. It is killed several times while
 it rewrites the log, alone or with its child process, and a client checks out seats all the time.
 The benchmark fails if a checkout takes over 0.1 s, a name remains, or the year's report changes.
-On a busy machine, the last column tells the server's own pauses from waits for a processor.
+On a busy machine, the last column separates the server's own pauses from waits for a processor.
 """
 
 import json
@@ -73,7 +73,7 @@ def time_checkouts(pool: Cluster, is_done: Callable[[], object]) -> list[Latency
     latencies: list[Latency] = []
 
     def post(path: str, body: object) -> httpx.Response:
-        time.sleep(0.03)
+        time.sleep(0.03)  # Paces the probe, so that it does not load the server.
         queued_s = read_queued_s(pool)
         response = client.post(pool.urls["alpha"] + path, json=body).raise_for_status()
         seconds = response.elapsed.total_seconds()

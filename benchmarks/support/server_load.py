@@ -34,9 +34,9 @@ def measure_servers(pools: Mapping[Path, Cluster], seconds: int) -> list[ServerL
         empty = [
             stack.enter_context(run_licraft_pool(1, {FEATURE: SEATS}, setup=s)) for s in setups
         ]
-        time.sleep(_QUIET_S)
+        time.sleep(_QUIET_S)  # The work of starting must not count as idle time.
         stop = _start_measuring([*empty, *large], seconds)
-        time.sleep(seconds)
+        time.sleep(seconds)  # This is the measured period.
         idle = stop()
     pages = asyncio.run(_measure_pages(large, seconds))
     return list(map(ServerLoad, idle[: len(large)], idle[len(large) :], pages, strict=True))

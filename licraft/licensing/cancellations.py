@@ -23,7 +23,7 @@ def make_cancellation(
 ) -> LicenseCode:
     """Sign the cancellation of `code`, and of the codes with the IDs `others`.
 
-    Without a `last_day`, the sale has moved, and goes on in another pool or on another machine.
+    Without a `last_day`, the sale has moved, and continues in another pool or on another machine.
     """
     subject = f"{key.public.fingerprint} {code.feature} {code.id} {last_day}"
     text = make_code(
