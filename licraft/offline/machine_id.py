@@ -9,7 +9,7 @@ Earlier releases reject an unknown letter, and count a disk that they cannot rea
 machine, but they ignore a network card that is missing. What they do not know is therefore written
 as two more cards: a marker whose last digit has flags, and the hash of a virtio disk.
 
-`docs/reference/local-licenses.rst` describes the matching rule, and
+`docs/sell/local-licenses.rst` describes the matching rule, and
 `docs/reference/license-formats.rst` the format. The C client shares both.
 """
 

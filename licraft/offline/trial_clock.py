@@ -1,7 +1,7 @@
 """The record of how much of a trial a machine has used, which is at least its uptime.
 
 There are two copies, the user's and the machine's, and the one with more time used counts.
-`docs/reference/local-licenses.rst` has the rules, and `docs/reference/license-formats.rst` the
+`docs/sell/local-licenses.rst` has the rules, and `docs/reference/license-formats.rst` the
 format. The C client shares both.
 """
 

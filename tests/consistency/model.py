@@ -452,7 +452,7 @@ def _accept(state, event, end_s, were_blocked):
         return [_merge_seats(state, holding, holder, event.into, end_s)]
     reasons = [code for code, _ in _list_losses(state, holding, holder)]
     require(event.code in reasons, f"lost its seat with {event.code}", holding)
-    if not event.is_confirmed:  # The seat is not renewed, and times out (policy-enforcement.rst).
+    if not event.is_confirmed:  # The seat is not renewed, and times out (reclaiming.rst).
         kept_s = 15 if event.code in ("idle", "time_limit") else 0
         timeout = Timer(state.now_s + kept_s, end_s + TTL_S + SLACK_S)
         return [_update_holders(state, holding, [holder], timeout=timeout)]

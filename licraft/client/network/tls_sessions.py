@@ -2,7 +2,7 @@
 
 A resumed handshake verifies no certificate. It proves only that the server can read a ticket that
 goes back to a full handshake. The rules here limit how long the result of that handshake is
-trusted. `docs/reference/credentials.rst` describes them for administrators.
+trusted. `docs/operate/security.rst` describes them for administrators.
 """
 
 from __future__ import annotations

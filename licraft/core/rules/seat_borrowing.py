@@ -44,7 +44,7 @@ def open_borrow(state: PoolState, command: Borrow, events: list[Event]) -> Comma
     Normally the request is filled immediately from seats that nobody holds, and any remainder stays
     pending. The exception is a request made for a client whose own server failed. Such a request
     stays pending in full, because the leader must first get the chance to lend its own seats.
-    That is the documented order of sources (`docs/reference/servers.rst`). Safety does not depend
+    That is the documented order of sources (`docs/administer/seats.rst`). Safety does not depend
     on it.
     """
     seats = state.table.features.get(command.feature)

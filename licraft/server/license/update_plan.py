@@ -1,8 +1,8 @@
 """Decides which of a vendor's published codes a pool installs, and which wait for a person.
 
 The plan only adds codes: one that is missing from the vendor's file means nothing. The file may be
-any that the vendor ever published, or a part of one. `docs/reference/license-updates.rst` has the
-rules in words.
+any that the vendor ever published, or a part of one. `docs/administer/installing-licenses.rst`
+lists the codes that wait.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence

@@ -1,4 +1,4 @@
-"""A single-process model of one feature's queue, written from `docs/reference/queue.rst`."""
+"""A single-process model of one feature's queue, written from `docs/administer/seats.rst`."""
 
 from collections import Counter
 from copy import deepcopy

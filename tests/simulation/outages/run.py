@@ -1,4 +1,4 @@
-"""Checks the promises of "After an outage" in docs/reference/servers.rst, and the seat invariant.
+"""Checks the times after an outage in docs/operate/failovers.rst, and the seat invariant.
 
 Only what clients see counts. The holders never stop trying, and never check in, so no waiter may
 ever get a seat.
