@@ -7,13 +7,13 @@ therefore need no second kind of end date.
 """
 
 import hashlib
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from datetime import date
 
 from licraft.core.licenses.license import CANCELLATION_EXPIRES, CANCELS, LAST_DAY, LicenseCode
-from licraft.licensing.codes import make_code, read_code
-from licraft.licensing.keys import VendorPrivateKey
+from licraft.licensing.codes import make_code, read_code, vendor_of
+from licraft.licensing.keys import VendorPrivateKey, VendorPublicKey
 
 _COPIED_FIELDS = ("vendor", "feature", "pool", "pool_key", "machine", "trial_days")
 
@@ -43,6 +43,25 @@ def last_day_of(cancellation: LicenseCode) -> date | None:
     with suppress(ValueError):
         return date.fromisoformat(dict(cancellation.options).get(LAST_DAY, ""))
     return None
+
+
+def explain_foreign_key(
+    cancellation: LicenseCode, codes: Sequence[LicenseCode], keys: Sequence[VendorPublicKey]
+) -> str:
+    """Return a warning if only other keys have signed the feature's `codes`, or else "".
+
+    Such a cancellation applies, because a vendor may have lost its old key. But any vendor could
+    have signed it, so an administrator can undo it.
+    """
+    sold = (c for c in codes if c.feature == cancellation.feature and c.trusted and not c.cancels)
+    signer, *others = (code.signer or vendor_of(code, keys) for code in (cancellation, *sold))
+    if not others or signer in others:
+        return ""
+    return (
+        f"the code {cancellation.cancels} is canceled by the key {signer}, which has signed none "
+        f"of the codes for {cancellation.feature}. Unless its vendor has changed its key, that is "
+        "another vendor's. A rollback undoes this, and so does installing the code with --alone"
+    )
 
 
 class Cancellations:

@@ -91,14 +91,17 @@ static void find_replaced(struct license_search *search, const char *feature, do
 /* Return whether a code is a cancellation for this machine, or one of those makes it void. */
 static int is_canceled_code(const struct license_search *search, const struct finding *found) {
     const double cancellation_expires = 10957; /* 2000-01-01 */
-    char id[ID_SIZE], day[16];
+    char id[ID_SIZE], day[16], vendor[4 * 128 + 1], own_vendor[sizeof vendor];
+    json_string(code_field(found, "vendor"), own_vendor, sizeof own_vendor);
     for (const struct finding *each = search->findings; each; each = each->next) {
         if (!each->is_own || each->last_day != cancellation_expires) continue;
         const char *options = code_field(each, "options");
         if (!json_string(json_member(options, "cancels"), id, sizeof id)) continue;
         int has_day = json_string(json_member(options, "last_day"), day, sizeof day) != 0;
         int outlasts = !has_day || (double)parse_date(day) < found->last_day;
-        if (each == found || (outlasts && !strcmp(id, found->id))) return 1;
+        json_string(code_field(each, "vendor"), vendor, sizeof vendor);
+        int is_named = !strcmp(vendor, own_vendor) && !strcmp(id, found->id);
+        if (each == found || (is_named && outlasts)) return 1;
     }
     return 0;
 }

@@ -73,7 +73,8 @@ class LocalTerms(LicenseTerms):
         if self.expires != _CANCELLATION_EXPIRES or "cancels" not in self.options:
             return False
         outlasts = self.options.get("last_day", "") < str(other.expires or date.max)
-        return other is self or (self.options["cancels"] == other.id and outlasts)
+        is_named = (self.vendor, self.options["cancels"]) == (other.vendor, other.id)
+        return other is self or (is_named and outlasts)
 
     @property
     def ends_s(self) -> int:

@@ -22,7 +22,7 @@ from licraft.core.licenses.license import (
 )
 from licraft.core.pool.state import PoolState
 from licraft.errors import LicenseError
-from licraft.licensing.cancellations import Cancellations
+from licraft.licensing.cancellations import Cancellations, explain_foreign_key
 from licraft.licensing.codes import vendor_of
 from licraft.licensing.keys import VendorPublicKey
 from licraft.licensing.license_checks import find_license_faults
@@ -186,6 +186,8 @@ def apply_cancellations(
 
     Every change of the license passes through here, so no canceled code returns. The installed code
     for its remaining days stays instead. Raise `LicenseError` if `file` would change nothing else.
+
+    Only a foreign key's cancellation is undone, by a `file` that has its code and does not have it.
     """
     had = {code.code: code for code in installed.codes if code.cancels and code.trusted}
     has = {code.code: code for code in file.codes if code.cancels and code.trusted}
@@ -196,6 +198,10 @@ def apply_cancellations(
                 "finish the upgrade first"
             )
         return file
+    earlier = Cancellations(had.values())
+    for each in (each for code in file.codes for each in earlier.list_voiding(code)):
+        if explain_foreign_key(each, file.codes, keys):
+            had.pop(each.code, None)
     canceled = Cancellations((had | has).values())
     void = [code for code in file.codes if code in canceled]
     lost = [code for text, code in had.items() if text not in has]
@@ -212,7 +218,8 @@ def apply_cancellations(
     is_unchanged = {code for code, _ in rows} == set(installed.codes)
     if void and is_unchanged and file.sequence > installed.sequence:
         raise LicenseError(
-            f"the vendor has canceled the code {void[0].id} for {void[0].feature}, so it cannot be "
+            explain_foreign_key(canceled.list_voiding(void[0])[0], file.codes, keys)
+            or f"the vendor has canceled the code {void[0].id} for {void[0].feature}, so it cannot be "
             "installed again: ask the vendor for a new code"
         )
     return _build_license_file(file.pool, file.sequence + (file is installed), rows)

@@ -36,6 +36,7 @@ from licraft.core.pool.state import PoolState
 from licraft.core.seat_counts import SEAT, UNIT
 from licraft.core.seat_distribution import format_distribution
 from licraft.errors import TextError
+from licraft.licensing.cancellations import explain_foreign_key
 from licraft.licensing.keys import VendorPublicKey
 from licraft.licensing.lint import lint_pool_license_codes
 from licraft.licensing.price_checks import find_price_warnings
@@ -124,7 +125,8 @@ def preview_license_change(
     less += (s.describe() for s in find_shared_names(state, new, keys) if s.feature not in shared)
     known = frozenset(code.code for code in state.license.codes)
     less += (
-        f"{code.feature}: the vendor has canceled code {code.cancels}. Once this is installed, "
+        explain_foreign_key(code, state.license.codes, keys)
+        or f"{code.feature}: the vendor has canceled code {code.cancels}. Once this is installed, "
         "neither a rollback nor an old file brings that code back"
         for code in new.codes
         if code.cancels and code.code not in known

@@ -14,6 +14,7 @@ from support.virtual.older_data import restart_upgraded, write_state_version
 from support.virtual.sites import back_up, restore
 from support.virtual.vendor_site import CUSTOMER, Customer, PublishingVendor
 
+from licraft.licensing.cancellations import make_cancellation
 from licraft.licensing.customer_files import plan_customer_files
 from licraft.licensing.keys import generate
 from licraft.licensing.license_file import write_license_file
@@ -291,3 +292,49 @@ async def test_a_cancellation_waits_for_the_upgrade_of_all_servers(monkeypatch):
         await restart_upgraded(acme.pool, monkeypatch)
         await acme.pool.advance(10)
         assert (acme.seats(), len(acme.installed())) == (0, 3)
+
+
+@pytest.mark.parametrize("remedy", ["rollback", "alone"])
+async def test_another_vendors_cancellation_is_pointed_out_and_can_be_undone(remedy):
+    async with open_acme() as acme:
+        licenses, other = acme.server.license_manager, generate()
+        licenses.use_vendor_keys([acme.vendor.public, other.public])
+        before = acme.server.state.license.sequence
+        foreign = [make_cancellation(other, code, None) for code in acme.old_codes[1:]]
+        file = write_license_file(None, 1, foreign)
+        preview = await licenses.preview(file)
+        await acme.install(file)
+        assert acme.seats() == 0
+        refused = await acme.handlers.add_license_codes(acme.old_codes[1].code)
+
+        if remedy == "rollback":
+            await acme.handlers.roll_back_license(RollbackRequest(before))
+        else:
+            await acme.handlers.install_license(acme.write_old_file(), alone=True)
+        await acme.pool.advance(4)
+        assert (acme.seats(), acme.installed()) == (10, ["units", "first", "renewal"])
+        for text in (preview.lines[-1], refused.detail):
+            assert f"the key {other.public.fingerprint}, which has signed none of" in text
+
+
+@pytest.mark.parametrize("has_reissued_codes", [True, False])
+async def test_a_vendors_new_key_cancels_the_codes_of_its_old_one(has_reissued_codes):
+    async with open_acme() as acme:
+        old, new, sales = acme.vendor.public, generate(), acme.vendor.sales
+        acme.server.license_manager.use_vendor_keys([old, new.public])
+        old_file = write_license_file(None, acme.server.state.license.sequence, acme.old_codes)
+        reissued = [sale.code for sale in sales.reissue(new, [old], pytest.fail)]
+        if has_reissued_codes:
+            await acme.install(write_license_file(None, 500, reissued))
+        before = acme.server.state.license.sequence
+        cancel_sale(sales, new, "first")
+        (file,) = plan_customer_files(sales, CUSTOMER, [new.public], pytest.fail)
+        await acme.install(file.render(1000))
+        assert acme.seats() == 0
+
+        for text in (old_file, acme.write_old_file()):
+            await acme.handlers.install_license(text)
+        if has_reissued_codes:
+            await acme.handlers.roll_back_license(RollbackRequest(before))
+        await acme.pool.advance(4)
+        assert not await acme.is_licensed()

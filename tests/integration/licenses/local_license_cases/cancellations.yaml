@@ -22,7 +22,12 @@ only the vendor's cancellation for this machine and feature applies:
       a.lic:
         - {id: a}
         - {<<: *cancel, key: other}
+        - {<<: *cancel, id: g, vendor: Another vendor whose key the application trusts}
         - {<<: *cancel, id: d, machine: other}
         - {<<: *cancel, id: e, feature: sim}
         - {<<: *cancel, id: f, expires: -5}
     expect: {id: a}
+
+a cancellation copies the vendor's name from its code:
+  - files: {a.lic: [{id: a, vendor: &name 'Müller "CAD"'}, {<<: *cancel, vendor: *name}]}
+    expect: {cause: canceled}
