@@ -1542,6 +1542,7 @@ struct route {
     FILE *ca_stream;          /* keeps that file alive if it is anonymous */
     /* The remaining members do not change after the client starts. */
     struct route *next;
+    int is_scheme_omitted;  /* a server for which HTTP is only implied may expect HTTPS */
     int secure;             /* servers that are learned must use HTTPS */
     char file[SOURCE_SIZE]; /* the connection file's path for messages, or empty */
     char *path;             /* the connection file, or NULL */
@@ -11629,6 +11630,8 @@ static int read_servers(struct route *route, const char *text, licraft_error *er
         server->given = 1;
         server->place = UNLISTED / 2 + server->number;
         route->secure &= is_https(url);
+        const char *slash = memchr(text, '/', length);
+        route->is_scheme_omitted |= !slash || slash[1] != '/';
         text += length;
     }
     return LICRAFT_OK;
@@ -11927,7 +11930,7 @@ static void free_connections(struct found_connection *list) {
 }
 
 /* Send only a token's fingerprint until the pool has recognized it, because the token may be
-   another pool's. Returns a result code and sets `error`. */
+   another pool's, or the port may expect HTTPS. Returns a result code and sets `error`. */
 static int withhold_token(struct route *route, const char *token, licraft_error *error) {
     unsigned char digest[32];
     char fingerprint[32] = "fingerprint:";
@@ -12052,7 +12055,8 @@ static int match_servers(const struct route *route, const struct pool_connection
 }
 
 /* If a connection file has all the servers that the application has named, use its CA and token.
-   Returns a result code and sets `error`. */
+   Otherwise, an address without a scheme must recognize the token first. Returns a result code and
+   sets `error`. */
 static int use_file_of_servers(struct client *client, licraft_error *error) {
     struct found_connection *list = find_connections(client);
     struct route *route = NULL;
@@ -12067,6 +12071,8 @@ static int use_file_of_servers(struct client *client, licraft_error *error) {
     }
     free_connections(list);
     if (route) free_routes(client->routes), client->routes = route;
+    else if (!code && client->routes->is_scheme_omitted && current_token(client->routes))
+        code = withhold_token(client->routes, current_token(client->routes), error);
     return code;
 }
 

@@ -180,7 +180,7 @@ class AccessControl:
             return _build_not_authorized_error(401, SEND_TOKEN)
         detail = (
             "the given access token is not one of this pool's, so it was not sent: name the "
-            "token's server, or remove the token (LICRAFT_TOKEN) to use the connection file"
+            "token's server by URL, or remove the token (LICRAFT_TOKEN) to use the connection file"
         )
         return Problem(401, DenialCode.NOT_AUTHORIZED, detail, cause=TOKEN_UNKNOWN)
 

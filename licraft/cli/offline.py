@@ -452,7 +452,7 @@ async def _refresh_local_seats(pool_options: PoolOptions) -> list[SeatFileStatus
     from licraft.client.local.offline import OfflineSeatManager
 
     async with AsyncClient(
-        pool_options.urls, pool_options.token, verify=pool_options.verify
+        verify=pool_options.verify, connection=pool_options.connection
     ) as client:
         return await OfflineSeatManager(client, boottime, None).list_seats()
 

@@ -170,6 +170,14 @@ def parse_pool_url(value: object) -> ServerUrl:
     return _parse_origin(origin, _EXPECTED_POOL_URL)._replace(path=path)
 
 
+def is_scheme_omitted(addresses: str) -> bool:
+    """Return whether a server list only implies HTTP for a server, which may then expect HTTPS.
+
+    Unless a connection file lists that server, it gets a token's fingerprint before the token.
+    """
+    return any(part.strip() and "://" not in part for part in re.split("[,;]", addresses))
+
+
 def relay_url(pool_url: str, server: str) -> str:
     """Return the URL that reaches one particular server through any URL of its pool."""
     return f"{pool_url}/server-{server}"

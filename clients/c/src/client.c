@@ -66,6 +66,7 @@ struct route {
     FILE *ca_stream;          /* keeps that file alive if it is anonymous */
     /* The remaining members do not change after the client starts. */
     struct route *next;
+    int is_scheme_omitted;  /* a server for which HTTP is only implied may expect HTTPS */
     int secure;             /* servers that are learned must use HTTPS */
     char file[SOURCE_SIZE]; /* the connection file's path for messages, or empty */
     char *path;             /* the connection file, or NULL */

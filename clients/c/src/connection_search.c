@@ -90,7 +90,7 @@ static void free_connections(struct found_connection *list) {
 }
 
 /* Send only a token's fingerprint until the pool has recognized it, because the token may be
-   another pool's. Returns a result code and sets `error`. */
+   another pool's, or the port may expect HTTPS. Returns a result code and sets `error`. */
 static int withhold_token(struct route *route, const char *token, licraft_error *error) {
     unsigned char digest[32];
     char fingerprint[32] = "fingerprint:";
@@ -215,7 +215,8 @@ static int match_servers(const struct route *route, const struct pool_connection
 }
 
 /* If a connection file has all the servers that the application has named, use its CA and token.
-   Returns a result code and sets `error`. */
+   Otherwise, an address without a scheme must recognize the token first. Returns a result code and
+   sets `error`. */
 static int use_file_of_servers(struct client *client, licraft_error *error) {
     struct found_connection *list = find_connections(client);
     struct route *route = NULL;
@@ -230,6 +231,8 @@ static int use_file_of_servers(struct client *client, licraft_error *error) {
     }
     free_connections(list);
     if (route) free_routes(client->routes), client->routes = route;
+    else if (!code && client->routes->is_scheme_omitted && current_token(client->routes))
+        code = withhold_token(client->routes, current_token(client->routes), error);
     return code;
 }
 

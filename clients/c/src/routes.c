@@ -41,6 +41,8 @@ static int read_servers(struct route *route, const char *text, licraft_error *er
         server->given = 1;
         server->place = UNLISTED / 2 + server->number;
         route->secure &= is_https(url);
+        const char *slash = memchr(text, '/', length);
+        route->is_scheme_omitted |= !slash || slash[1] != '/';
         text += length;
     }
     return LICRAFT_OK;

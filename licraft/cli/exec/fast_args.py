@@ -10,7 +10,6 @@ import sys
 
 from licraft.cli.common.connection.connection_settings import (
     PoolOptions,
-    resolve_server_urls,
     resolve_token,
 )
 from licraft.cli.common.terminal.messages import tolerate_unencodable_output
@@ -36,7 +35,8 @@ def try_fast_exec(args: Sequence[str]) -> None:
         return
     tolerate_unencodable_output()
     try:
-        pool_options = PoolOptions(resolve_server_urls(()), False, None, resolve_token(None))
+        addresses = os.environ.get("LICRAFT_SERVERS", "")
+        pool_options = PoolOptions(addresses, False, None, resolve_token(None))
         pool_options.features = (*job["requested_seats"], *job.get("alternatives", ()))
         pool_options.takes_seats = True
         status = run_with_seats(pool_options, **job)

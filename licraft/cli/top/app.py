@@ -28,7 +28,7 @@ _HANGUP_STATUS = 128 + signal.SIGHUP
 async def run_top(pool_options: PoolOptions) -> int:
     """Show the pool until the user quits, and return the exit status."""
     async with AsyncClient(
-        pool_options.urls, pool_options.token, verify=pool_options.verify
+        verify=pool_options.verify, connection=pool_options.connection
     ) as client:
         observed = await fetch_initial_state(client)  # Errors appear on the normal screen.
         return await _TopApp(client, observed, Terminal()).run()

@@ -7,7 +7,7 @@ from collections.abc import Iterable
 
 from msgspec import Struct
 
-from licraft.client.network.servers import resolve_urls_and_token
+from licraft.client.network.servers import describe_setup, normalize_server_urls
 from licraft.errors import InvalidRequest
 from licraft.offline.connection_file import (
     VARIABLE,
@@ -21,6 +21,7 @@ from licraft.offline.connection_file import (
 )
 from licraft.offline.saved_servers import match_server_urls
 from licraft.offline.storage_directory import has_offline_seats
+from licraft.util.value_parsing import is_scheme_omitted
 
 
 class ConfiguredPools(Struct, frozen=True):
@@ -34,7 +35,7 @@ class ConfiguredPools(Struct, frozen=True):
     files: tuple[LoadedConnection, ...] = ()
     problems: tuple[str, ...] = ()
     is_token_unverified: bool = False
-    """Whether the token was given without a pool, and so may be another pool's."""
+    """Whether the token may be another pool's, or may go to an HTTPS port in clear text."""
 
     def __repr__(self) -> str:
         """List the servers, and leave out the tokens."""
@@ -51,24 +52,35 @@ def resolve_pools(
     *,
     has_vendor_key: bool,
 ) -> ConfiguredPools:
-    """Resolve the arguments of a client. Raises InvalidRequest."""
+    """Resolve the arguments of a client. Raises InvalidRequest.
+
+    If `urls` is None, fall back to LICRAFT_SERVERS and LICRAFT_TOKEN. A client needs no servers if
+    the machine has offline seats, or if it has a vendor key and can thus use local licenses.
+    """
     if isinstance(connection, ConfiguredPools):
         return connection
     if connection is not None:
         if urls is not None:
             raise InvalidRequest("connection: pass either `urls` or `connection`, not both")
         return ConfiguredPools((), token, (_read_argument(connection),))
-    if urls is None and not os.environ.get("LICRAFT_SERVERS", "").strip():
-        found = _find_files(os.environ.get("LICRAFT_TOKEN") if token is None else token)
-        if found.files or has_vendor_key or has_offline_seats():
-            return found
-        if found.problems:
-            raise InvalidRequest("; ".join(found.problems))
-    named, token = resolve_urls_and_token(urls, token, has_vendor_key=has_vendor_key)
-    for path, each in find_connections()[0].items() if named else ():
+    if urls is None:
+        urls = os.environ.get("LICRAFT_SERVERS", "").strip()
+        token = os.environ.get("LICRAFT_TOKEN") if token is None else token
+        if not urls:
+            found = _find_files(token)
+            if found.files or has_vendor_key or has_offline_seats():
+                return found
+            advice = f"no server specified: {describe_setup(has_vendor_key=False)}"
+            raise InvalidRequest("; ".join(found.problems) or advice)
+    if not urls and (has_vendor_key or has_offline_seats()):
+        return ConfiguredPools((), token)
+    given = urls if isinstance(urls, str) else list(urls)
+    named = normalize_server_urls(given)
+    for path, each in find_connections()[0].items():
         if matched := match_server_urls(each, named):
             return ConfiguredPools(matched, token, (_wrap_found_file(path, each),))
-    return ConfiguredPools(named, token)
+    text = given if isinstance(given, str) else ",".join(given)
+    return ConfiguredPools(named, token, is_token_unverified=is_scheme_omitted(text))
 
 
 def _read_argument(connection: object) -> LoadedConnection:

@@ -19,7 +19,6 @@ from licraft.client.network.transport import Verify
 from licraft.errors import InvalidRequest
 from licraft.offline.connection_file import describe_installation
 from licraft.offline.license_files import license_directories
-from licraft.offline.storage_directory import has_offline_seats
 from licraft.schema.servers import ServerEntry, ServerList
 from licraft.util.value_parsing import parse_pool_url
 
@@ -65,24 +64,6 @@ def server_urls(text: str) -> tuple[str, ...]:
         elif part:
             urls.append(normalize_server_url(part))
     return _deduplicate_urls_and_check_count(urls)
-
-
-def resolve_urls_and_token(
-    urls: Iterable[str] | str | None, token: str | None, *, has_vendor_key: bool = False
-) -> tuple[tuple[str, ...], str | None]:
-    """Resolve the server URLs and the access token from the arguments. Raises InvalidRequest.
-
-    If `urls` is None, fall back to LICRAFT_SERVERS and LICRAFT_TOKEN. A client needs no servers if
-    the machine has offline seats, or if it has a vendor key and can thus use local licenses.
-    """
-    if urls is None:
-        urls = os.environ.get("LICRAFT_SERVERS", "").strip()
-        token = os.environ.get("LICRAFT_TOKEN") if token is None else token
-        if not (urls or has_vendor_key or has_offline_seats()):
-            raise InvalidRequest(f"no server specified: {describe_setup(has_vendor_key=False)}")
-    if not urls and (has_vendor_key or has_offline_seats()):
-        return (), token
-    return normalize_server_urls(urls), token
 
 
 def describe_setup(*, has_vendor_key: bool) -> str:

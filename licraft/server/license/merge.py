@@ -219,8 +219,8 @@ def apply_cancellations(
     if void and is_unchanged and file.sequence > installed.sequence:
         raise LicenseError(
             explain_foreign_key(canceled.list_voiding(void[0])[0], file.codes, keys)
-            or f"the vendor has canceled the code {void[0].id} for {void[0].feature}, so it cannot be "
-            "installed again: ask the vendor for a new code"
+            or f"the vendor has canceled the code {void[0].id} for {void[0].feature}, so it "
+            "cannot be installed again: ask the vendor for a new code"
         )
     return _build_license_file(file.pool, file.sequence + (file is installed), rows)
 

@@ -31,6 +31,7 @@ from licraft.client import Client
 from licraft.licensing.keys import generate, public_text
 from licraft.offline.connection_file import PoolConnection, format_connection
 from licraft.offline.saved_servers import list_server_urls, save_server_urls
+from licraft.schema.problems import SEND_TOKEN
 
 pytest_plugins = ["support.real.pool_fixtures"]
 pytestmark = pytest.mark.gate
@@ -238,6 +239,16 @@ def test_a_token_is_not_sent_to_a_server_that_cannot_check_its_fingerprint(fake,
     assert {("fingerprint:" in head, "of-another-pool" in head) for head in heads} == {
         (True, False)
     }
+
+
+@linux_only
+@pytest.mark.parametrize("form", ["127.0.0.1:{}", "{}@127.0.0.1", "http://127.0.0.1:{}"])
+def test_an_address_without_a_scheme_gets_the_token_only_if_it_asks_for_it(fake, claims, form):
+    (server,) = fake().members
+    server.plan(CHECKOUT, Reply(401, {"code": "not_authorized", "detail": SEND_TOKEN}))
+    assert take(claims([form.format(server.port)], token="secret")).held == ("//" not in form)
+    sent = ["Bearer secret" in request["_head"] for request in server.calls(CHECKOUT)]
+    assert sent == ([True] if "//" in form else [False, True])
 
 
 @linux_only

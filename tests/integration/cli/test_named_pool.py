@@ -61,12 +61,20 @@ def test_an_address_without_a_scheme_gets_no_token_if_it_expects_https(make_pool
             heard.append(self.headers["authorization"])
             self.send_error(421)
 
+        def do_POST(self):
+            self.do_GET()
+
     with HTTPServer(("127.0.0.1", 0), HttpsPort) as server:
         Thread(target=server.serve_forever, daemon=True).start()
         for address in (f"127.0.0.1:{server.server_port}", f"{server.server_port}@127.0.0.1"):
             assert pool.licraft("audit", "show", "--server", address).returncode
+            assert pool.licraft("audit", "show", "--server", address, "--dir", ".").returncode
+            assert pool.licraft("exec", "cad", "true", LICRAFT_SERVERS=address).returncode
+            assert pool.licraft("checkout", "cad", LICRAFT_SERVERS=address).returncode
         server.shutdown()
     assert heard
     assert not any(pool.admin in header for header in heard)
-    plain = pool.licraft("audit", "show", "--server", pool.urls["alpha"].removeprefix("http://"))
-    assert plain.returncode == 0, plain.stderr
+    address = pool.urls["alpha"].removeprefix("http://")
+    for command in ("audit show", f"audit show --dir . --server {address}", "exec cad true"):
+        plain = pool.licraft(*command.split(), LICRAFT_SERVERS=address)
+        assert plain.returncode == 0, plain.stderr

@@ -3,10 +3,10 @@
 import pickle
 import subprocess
 import sys
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, nullcontext
 
 import pytest
-from integration.helpers.client_fakes import FakePool
+from integration.helpers.client_fakes import FakePool, Reply
 from integration.helpers.client_responses import GRANT, problem
 from msgspec.structs import replace
 from support.network.loopback import free_ports
@@ -16,6 +16,7 @@ from support.runner.connection_files import install
 from licraft.client import Client
 from licraft.errors import InvalidRequest, NotAuthorized, NotLicensed, PoolUnavailable
 from licraft.offline.connection_file import PoolConnection
+from licraft.schema.problems import SEND_TOKEN
 
 pytest_plugins = ["support.real.pool_fixtures"]
 
@@ -184,3 +185,20 @@ def test_a_later_program_starts_while_the_only_server_in_its_file_is_down(make_p
     assert works(Client())
     pool.kill("gamma")
     assert works(Client())
+
+
+@pytest.mark.parametrize("form", ["127.0.0.1:{}", "{}@127.0.0.1", "http://127.0.0.1:{}"])
+def test_an_address_without_a_scheme_gets_the_token_only_if_it_asks_for_it(form):
+    with closing(FakePool(1)) as pool:
+        (server,) = pool.members
+        server.plan(
+            GRANT, Reply(401, {"status": 401, "code": "not_authorized", "detail": SEND_TOKEN})
+        )
+        address = form.format(server.port)
+        with (
+            Client(address if "@" in form else iter([address]), "secret", **PATIENT) as client,
+            pytest.raises(NotAuthorized) if "//" in form else nullcontext(),
+        ):
+            client.checkout("cad")
+        sent = ["Bearer secret" in request["_head"] for request in server.calls(GRANT)]
+    assert sent == ([True] if "//" in form else [False, True])

@@ -21,6 +21,7 @@ if TYPE_CHECKING:
 
     from licraft.cli.common.connection.pool_choice import KnownPool, PoolFinder
     from licraft.client import Client
+    from licraft.client.network.configured_pools import ConfiguredPools
     from licraft.schema.pool import PoolView
 
 CA_FILE_NAMES = ("ca.crt", "ca-both.crt")
@@ -38,9 +39,11 @@ class PoolOptions:
     """
 
     def __init__(
-        self, urls: tuple[str, ...], as_json: bool, ca: Path | None, token: str | None = None
+        self, urls: tuple[str, ...] | str, as_json: bool, ca: Path | None, token: str | None = None
     ) -> None:
-        self.given_urls = urls
+        self._addresses = urls if isinstance(urls, str) else ""
+        """The servers as the user has written them, in the format of LICRAFT_SERVERS."""
+        self.given_urls = _parse_server_urls(urls) if isinstance(urls, str) else urls
         self.given_token = token
         self.as_json = as_json
         self.ca = ca
@@ -101,7 +104,13 @@ class PoolOptions:
 
     @cached_property
     def is_token_unverified(self) -> bool:
-        """Whether the token may be another pool's, as when it was given without a pool."""
+        """Whether the token may be another pool's, or may go to an HTTPS port in clear text."""
+        if self._addresses not in ("", ",".join(self.given_urls)) and self._unchecked_token:
+            from licraft.offline.saved_servers import match_server_urls
+            from licraft.util.value_parsing import is_scheme_omitted
+
+            is_listed = self.known and match_server_urls(self.known.connection, self.given_urls)
+            return not is_listed and is_scheme_omitted(self._addresses)
         is_named = self.given_urls or self.source or self.directory
         if not self.given_token or is_named or os.environ.get("LICRAFT_CONNECTION"):
             return False
@@ -114,7 +123,18 @@ class PoolOptions:
             with self.create_client() as client:
                 client.pool()
             self.is_token_unverified = False
+        return self._unchecked_token
+
+    @property
+    def _unchecked_token(self) -> str | None:
         return self.given_token or (self.known and self.known.connection.token) or None
+
+    @property
+    def connection(self) -> ConfiguredPools:
+        """The argument `connection` for a client that uses `urls`."""
+        from licraft.client.network.configured_pools import ConfiguredPools
+
+        return ConfiguredPools(self.urls, self._unchecked_token, (), (), self.is_token_unverified)
 
     @property
     def pool_cas(self) -> list[str]:
@@ -139,8 +159,7 @@ class PoolOptions:
 
     def with_urls(self, *urls: str) -> PoolOptions:
         """Return a copy of these options with other URLs of the same pool."""
-        token = self.given_token if self.is_token_unverified else self.token
-        other = PoolOptions(urls, self.as_json, self.ca, token)
+        other = PoolOptions(urls, self.as_json, self.ca, self._unchecked_token)
         other.is_token_unverified = self.is_token_unverified
         other.urls = urls
         other.known = self.known
@@ -222,8 +241,7 @@ class PoolOptions:
         connect: Callable[..., Client] = partial(Client, **timeouts)
         known = self.known
         if self.is_token_unverified and (self.given_urls or known is None):
-            pools = ConfiguredPools(self.urls, self.given_token, is_token_unverified=True)
-            return connect(verify=self.verify, connection=pools)
+            return connect(verify=self.verify, connection=self.connection)
         if known is not None and self.is_token_unverified:
             file = LoadedConnection(str(known.source), known.connection, known.check_owner)
             pools = ConfiguredPools((), self.given_token, (file,), is_token_unverified=True)
@@ -278,9 +296,7 @@ def _is_load_balancer(url: str, view: PoolView) -> bool:
     return bool(view.public_url) and [server.url for server in view.servers].count(url) != 1
 
 
-def resolve_server_urls(servers: tuple[str, ...]) -> tuple[str, ...]:
-    """Return the URLs of `servers`, or else of LICRAFT_SERVERS, if any."""
-    text = ",".join(servers) or os.environ.get("LICRAFT_SERVERS", "")
+def _parse_server_urls(text: str) -> tuple[str, ...]:
     if not text:
         return ()
     parts = text.split(",")

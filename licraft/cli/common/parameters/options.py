@@ -13,7 +13,7 @@ from click.core import ParameterSource
 from licraft.cli.common.connection.connection_settings import DEFAULT_URL as DEFAULT_URL
 from licraft.cli.common.connection.connection_settings import PoolOptions as PoolOptions
 from licraft.cli.common.connection.connection_settings import read_token as read_token
-from licraft.cli.common.connection.connection_settings import resolve_server_urls, resolve_token
+from licraft.cli.common.connection.connection_settings import resolve_token
 from licraft.cli.common.parameters.param_types import CountParam, DurationParam
 
 as_json_option = click.option("--json", "as_json", is_flag=True, help="Print JSON, for scripts.")
@@ -118,25 +118,17 @@ def with_connection_options[**P, R](
             reject_wrong_file(ca, FileKind.CERTIFICATE)
         if not token and (token_file or not is_named):
             token = resolve_token(token_file)
-        urls = resolve_server_urls(servers) if servers or not is_named else ()
-        pool_options = PoolOptions(urls, as_json, ca, token or None)
+        addresses = ",".join(servers) or ("" if is_named else os.environ.get("LICRAFT_SERVERS", ""))
+        pool_options = PoolOptions(addresses, as_json, ca, token or None)
         pool_options.source = source
         pool_options.features = _list_named_features(options)
         pool_options.takes_seats = command.__name__ in _SEAT_COMMANDS
-        if token and urls and not pool_options.takes_seats and _is_scheme_omitted(servers):
-            pool_options.is_token_unverified = True
         return command(pool_options, *args, **options)
 
     wrapped: Callable[..., R] = with_pool
     for option in reversed(_POOL_OPTIONS):
         wrapped = option(wrapped)
     return wrapped
-
-
-def _is_scheme_omitted(servers: tuple[str, ...]) -> bool:
-    """Return whether HTTP is only implied for a server, which may then expect HTTPS."""
-    text = ",".join(servers) or os.environ.get("LICRAFT_SERVERS", "")
-    return any(part.strip() and "://" not in part for part in re.split("[,;]", text))
 
 
 def _is_directory_given(context: click.Context) -> bool:
