@@ -11,6 +11,7 @@ from support.virtual.failover_helpers import (
 )
 from support.virtual.scenario_helpers import send_one_heartbeat
 
+from licraft.schema.bookings import BookingRequest
 from licraft.schema.checkouts import CheckinRequest, CheckoutRequest, CheckoutsRequest, ClientInfo
 from licraft.testing import InProcessPool
 
@@ -18,8 +19,9 @@ ANN = ClientInfo(id="c1", user="ann", host="ws1")
 SETTLE_S = 5.0
 
 
-async def grant(pool, server, id="job", client=ANN):
-    status, granted = await pool.checkout(server, CheckoutRequest("cad", id=id, client=client))
+async def grant(pool, server, id="job", client=ANN, **fields):
+    request = CheckoutRequest("cad", id=id, client=client, **fields)
+    status, granted = await pool.checkout(server, request)
     assert status == 201
     return granted.token
 
@@ -130,3 +132,43 @@ async def test_a_report_ends_nothing_of_another_client_or_without_a_valid_token(
         await report(pool, owner, kept, abandoned=["job"])
         await report(pool, owner, kept[:-4] + "AAAA", abandoned=["earlier"])
         assert count_seats(pool) == [1, 1, 1]
+
+
+async def book_two_seats(pool):
+    await pool.install({"cad": 2})
+    await pool.server(pool.leader).book(BookingRequest("4711", {"cad": 2}, 3600, client=ANN))
+    await pool.advance(1.0)
+
+
+@pytest.mark.parametrize("has_ended", [False, True])
+async def test_the_duplicate_of_a_job_step_returns_to_its_booking(has_ended):
+    async with make_failover_pool() as pool:
+        await book_two_seats(pool)
+        _, stalled, owner = pool.names
+        kept = await grant(pool, owner, booking="4711")
+        if has_ended:
+            await pool.checkin(owner, kept)
+            await pool.advance(1.0)
+        await grant(pool, stalled, "earlier", booking="4711")
+        await report(pool, owner, kept, abandoned=["earlier"])
+        assert count_seats(pool) == [0, 0, not has_ended]
+        (booked,) = pool.server(owner).state.pool_held.values()
+        assert booked.idle_count == 1 + has_ended
+        status = (await send_one_heartbeat(pool, owner, kept)).status
+        assert status == ("lost" if has_ended else "renewed")
+
+
+@pytest.mark.parametrize("has_failed_over", [False, True])
+async def test_a_report_spares_the_job_step_that_is_kept(has_failed_over):
+    async with make_failover_pool() as pool:
+        await book_two_seats(pool)
+        _, other, owner = pool.names
+        kept = current = await grant(pool, owner, booking="4711")
+        if has_failed_over:
+            pool.crash(owner)
+            await wait_until_marked_down(pool, owner)
+            current = (await confirm_at_other_server(pool, other, kept)).token
+        await report(pool, other, kept, abandoned=["job"])
+        holder = other if has_failed_over else owner
+        assert in_use(pool, holder) == 1
+        assert (await send_one_heartbeat(pool, holder, current)).status == "renewed"

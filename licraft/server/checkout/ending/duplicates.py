@@ -21,7 +21,7 @@ from itertools import starmap
 import msgspec
 
 from licraft.core.seats.ledger import LedgerCheckout
-from licraft.core.seats.pool_held_seats import is_step_checkout
+from licraft.core.seats.pool_held_seats import job_of_checkout, job_step_checkout_id
 from licraft.schema.events import EventKind
 from licraft.server.checkout.model.id_generator import public_checkout_id
 from licraft.server.checkout.modes.sharing import SharedSeatManager
@@ -94,9 +94,14 @@ class DuplicateRemover:
         kept_by_id = {fields.id: token for token, fields in kept.items()}
         by_id = {id: _Report(id, token, is_abandoned=False) for id, token in kept_by_id.items()}
         for number, (token, fields) in enumerate(kept.items(), 1):
+            job = job_of_checkout(fields.id)
+            booking = self._context.state.bookings.get(job)
             for request_id in abandoned_ids:
                 sent = public_checkout_id(request_id, fields.client.id)
-                for id in (sent, f"{sent}.{number}"):  # A multi-feature checkout numbers its parts.
+                ids = [sent, f"{sent}.{number}"]  # A multi-feature checkout numbers its parts.
+                if booking is not None:
+                    ids += [job_step_checkout_id(job, booking, id) for id in ids]
+                for id in ids:
                     by_id[id] = _Report(id, kept_by_id.get(id, token), is_abandoned=True)
         reports = list(by_id.values())
         deadline_s = self._context.now() + self._context.state.longest_ttl_s
@@ -183,7 +188,7 @@ class DuplicateRemover:
     def _find_duplicate(self, id: str, kept: TokenFields) -> LedgerCheckout | None:
         """Return the local checkout `id` of the client of `kept`, unless anybody may use it."""
         checkout = self._grants.ledger.get(id)
-        if checkout is None or checkout.client.id != kept.client.id or is_step_checkout(id):
+        if checkout is None or checkout.client.id != kept.client.id:
             return None
         sharing = self._sharing
         if sharing.may_have_other_clients(checkout):
