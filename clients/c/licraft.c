@@ -68,6 +68,7 @@
 #define MAX_IDLE_TRANSPORTS 4
 
 #define SUSPECT_S 5.0  /* how long a server that failed is tried after the others */
+#define RETURN_S 60.0  /* when it comes first again, if it may be in an earlier pool of the list */
 #define HANG_S 0.35    /* how long to wait for a response before suspecting the server */
 #define RESPONSE_S 5.0 /* the longest that a healthy server may take to respond */
 #define QUEUED_S 2.0   /* a request that has lasted this long was probably in a queue */
@@ -1493,6 +1494,7 @@ struct server {
     int pool;         /* identifies the server's pool; 0 if not yet known */
     double version;   /* of that pool's server list */
     double failed_at; /* time of the last failure; 0 if the last request succeeded */
+    double return_at; /* RETURN_S after the last failure; 0 if it has never failed */
     char name[NAME_SIZE], url[URL_SIZE];
 };
 
@@ -2328,6 +2330,12 @@ static int learn_servers(struct server *from, const char *list) {
         if (!server->given && !server->pool) server->place = UNLISTED;
     }
     return 1;
+}
+
+/* The caller holds the lock. */
+static void record_failure(struct server *server) {
+    server->failed_at = clock_s();
+    server->return_at = server->failed_at + RETURN_S;
 }
 
 /* Mark all servers in the pool of `from` as a site's if one is. The caller holds the lock. */
@@ -5193,7 +5201,8 @@ static enum outcome classify_response(struct client *client, struct server *serv
     const char *use_parent = json_member(response->body, "use_parent");
     response->refers = problem && use_parent && *use_parent == 't';
     lock();
-    server->failed_at = elsewhere ? clock_s() : 0;
+    server->failed_at = 0;
+    if (elsewhere) record_failure(server);
     if ((done || problem) && learn_servers(server, json_member(response->body, "servers")))
         save_server_list(server->route);
     server->is_site |= response->refers;
@@ -5284,7 +5293,9 @@ static struct server *next_server(const struct session *session, struct server_w
     double lowest = 0, now = clock_s();
     lock();
     struct server *home = walk->home ? walk->home : route->preferred;
+    int is_earlier = !walk->home && home && home->pool; /* configured before the pool of `home` */
     for (struct server *server = route->servers; server; server = server->next) {
+        if (is_earlier && server->given && server->pool == home->pool) is_earlier = 0;
         int suspected = server->failed_at > 0 && now < server->failed_at + walk->suspect_s;
         double rank = server == home && walk->trusted ? -2
                       : suspected                     ? 2 * UNLISTED + server->failed_at
@@ -5295,6 +5306,10 @@ static struct server *next_server(const struct session *session, struct server_w
         if (!is_on_side(server, walk->side)) continue;
         /* A new request starts at the site, even if the parent has granted the previous one. */
         if (!walk->home && server->is_site && !suspected) rank -= 2 * UNLISTED;
+        /* A site that has not referred any request is known only by its place in the list. */
+        else if (is_earlier && server->given && !suspected && server->return_at > 0 &&
+                 now >= server->return_at)
+            rank -= UNLISTED;
         /* Only the pool that granted a seat can renew it or check it in. */
         if (walk->home && walk->home->pool && server->pool && server->pool != walk->home->pool)
             continue;
@@ -5344,7 +5359,7 @@ static struct server *next_reachable(struct session *session, struct server_walk
             set_unreachable(&why, session->client, servers[i], request_error(&probes[i]));
             if (reasons) add_reason(reasons, why.text);
             lock();
-            servers[i]->failed_at = clock_s();
+            record_failure(servers[i]);
             unlock();
         }
         request_end(session, &probes[i]);
@@ -6799,7 +6814,7 @@ static enum verdict send_heartbeat(struct session *session, struct server_walk *
             apply_heartbeat_result(client, batch[i], server, result, response.sent_at);
             result = json_next(result);
         }
-        if (!good) server->failed_at = clock_s();
+        if (!good) record_failure(server);
         if (reachable && (at_home || !response.status)) {
             /* After a timeout, double the next timeout. */
             double took = response.status ? response.took_s : timeout_s * 2 / 3;

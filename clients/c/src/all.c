@@ -68,6 +68,7 @@
 #define MAX_IDLE_TRANSPORTS 4
 
 #define SUSPECT_S 5.0  /* how long a server that failed is tried after the others */
+#define RETURN_S 60.0  /* when it comes first again, if it may be in an earlier pool of the list */
 #define HANG_S 0.35    /* how long to wait for a response before suspecting the server */
 #define RESPONSE_S 5.0 /* the longest that a healthy server may take to respond */
 #define QUEUED_S 2.0   /* a request that has lasted this long was probably in a queue */

@@ -17,6 +17,7 @@ struct server {
     int pool;         /* identifies the server's pool; 0 if not yet known */
     double version;   /* of that pool's server list */
     double failed_at; /* time of the last failure; 0 if the last request succeeded */
+    double return_at; /* RETURN_S after the last failure; 0 if it has never failed */
     char name[NAME_SIZE], url[URL_SIZE];
 };
 

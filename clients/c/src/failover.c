@@ -60,7 +60,9 @@ static struct server *next_server(const struct session *session, struct server_w
     double lowest = 0, now = clock_s();
     lock();
     struct server *home = walk->home ? walk->home : route->preferred;
+    int is_earlier = !walk->home && home && home->pool; /* configured before the pool of `home` */
     for (struct server *server = route->servers; server; server = server->next) {
+        if (is_earlier && server->given && server->pool == home->pool) is_earlier = 0;
         int suspected = server->failed_at > 0 && now < server->failed_at + walk->suspect_s;
         double rank = server == home && walk->trusted ? -2
                       : suspected                     ? 2 * UNLISTED + server->failed_at
@@ -71,6 +73,10 @@ static struct server *next_server(const struct session *session, struct server_w
         if (!is_on_side(server, walk->side)) continue;
         /* A new request starts at the site, even if the parent has granted the previous one. */
         if (!walk->home && server->is_site && !suspected) rank -= 2 * UNLISTED;
+        /* A site that has not referred any request is known only by its place in the list. */
+        else if (is_earlier && server->given && !suspected && server->return_at > 0 &&
+                 now >= server->return_at)
+            rank -= UNLISTED;
         /* Only the pool that granted a seat can renew it or check it in. */
         if (walk->home && walk->home->pool && server->pool && server->pool != walk->home->pool)
             continue;
@@ -120,7 +126,7 @@ static struct server *next_reachable(struct session *session, struct server_walk
             set_unreachable(&why, session->client, servers[i], request_error(&probes[i]));
             if (reasons) add_reason(reasons, why.text);
             lock();
-            servers[i]->failed_at = clock_s();
+            record_failure(servers[i]);
             unlock();
         }
         request_end(session, &probes[i]);

@@ -328,7 +328,7 @@ static enum verdict send_heartbeat(struct session *session, struct server_walk *
             apply_heartbeat_result(client, batch[i], server, result, response.sent_at);
             result = json_next(result);
         }
-        if (!good) server->failed_at = clock_s();
+        if (!good) record_failure(server);
         if (reachable && (at_home || !response.status)) {
             /* After a timeout, double the next timeout. */
             double took = response.status ? response.took_s : timeout_s * 2 / 3;

@@ -328,7 +328,8 @@ static enum outcome classify_response(struct client *client, struct server *serv
     const char *use_parent = json_member(response->body, "use_parent");
     response->refers = problem && use_parent && *use_parent == 't';
     lock();
-    server->failed_at = elsewhere ? clock_s() : 0;
+    server->failed_at = 0;
+    if (elsewhere) record_failure(server);
     if ((done || problem) && learn_servers(server, json_member(response->body, "servers")))
         save_server_list(server->route);
     server->is_site |= response->refers;

@@ -114,6 +114,12 @@ static int learn_servers(struct server *from, const char *list) {
     return 1;
 }
 
+/* The caller holds the lock. */
+static void record_failure(struct server *server) {
+    server->failed_at = clock_s();
+    server->return_at = server->failed_at + RETURN_S;
+}
+
 /* Mark all servers in the pool of `from` as a site's if one is. The caller holds the lock. */
 static void spread_site_mark(struct server *from) {
     const struct route *route = from->route;

@@ -222,6 +222,25 @@ static struct client *open_client(const char *servers) {
     return client;
 }
 
+/* Print the order of the servers now and after a minute, if a and b have failed, and c has granted
+   a seat. `list` is c's server list. */
+static void show_return(const char *list) {
+    struct client *client = open_client("http://a:1,http://b:1,http://c:1");
+    struct session session = {.client = client, .route = client->routes};
+    struct server *a = client->routes->servers, *c = a->next->next, *next;
+    record_failure(a), record_failure(a->next);
+    a->failed_at = 0; /* it has denied a request since */
+    learn_servers(c, json_validate(list));
+    client->routes->preferred = c;
+    for (int seconds = 30; seconds < 90; seconds += 31) {
+        struct server_walk walk = {.suspect_s = SUSPECT_S};
+        back_s = -seconds;
+        while ((next = next_server(&session, &walk))) putchar(next->url[7]);
+        putchar('\n');
+    }
+    destroy_client(client);
+}
+
 /* Print what happens to a seat that expired before the heartbeat response arrived. */
 static void answer_late(const char *text) {
     struct client *client = open_client("http://alpha:7700");
@@ -516,6 +535,7 @@ int main(int count, char **arguments) {
         else if (!strcmp(part, "restart")) restart(with);
         else if (!strcmp(part, "move")) move_often(with);
         else if (!strcmp(part, "servers")) show_servers(with);
+        else if (!strcmp(part, "return")) show_return(with);
         else if (!strcmp(part, "versions")) compare_versions();
         else if (!strcmp(part, "durations")) parse_durations();
         else if (!strcmp(part, "proxies")) parse_proxies();

@@ -11,6 +11,7 @@ import os
 import re
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from itertools import takewhile
 
 from msgspec import Struct
 
@@ -33,6 +34,8 @@ all reach it in one of 6,561 cases.
 """
 SUSPECT_S = 5.0
 """How long a server that failed stays at the end of the failover order."""
+RETURN_S = 60.0
+"""When a server that failed comes first again, if it may be in an earlier pool of the list."""
 
 _RELOAD_S = 1.0
 
@@ -128,7 +131,8 @@ class ServerSelector:
     own server list, and then the URLs that the application configured.
 
     An application may configure servers of several pools. A checkout stays with the pool that
-    granted it. Once some servers are known to be a site's, new requests start there.
+    granted it. Once some servers are known to be a site's, new requests start there. Otherwise,
+    they return from a later pool to an earlier one after `RETURN_S`.
 
     A server that failed is tried last for a while, so that its timeout does not delay every round.
     If all servers have failed, the oldest failure comes first, so that each server gets tried.
@@ -144,6 +148,7 @@ class ServerSelector:
         self._list_by_url: dict[str, KnownServerList] = {}  # by the URL of each server
         self._preferred: str | None = None
         self._failed_at: dict[str, float] = {}
+        self._return_at: dict[str, float] = {}  # for the configured URLs that have ever failed
         self._site_urls: set[str] = set()
         self._secure_only = all(url.startswith("https://") for url in self.configured_urls)
 
@@ -266,6 +271,8 @@ class ServerSelector:
         """Record that the server at `url` did not respond or could not handle a request."""
         self._failed_at.pop(url, None)
         self._failed_at[url] = now
+        if url in self.configured_urls:
+            self._return_at[url] = now + RETURN_S
         if len(self._failed_at) > MAX_FAILED:
             del self._failed_at[next(iter(self._failed_at))]
 
@@ -292,8 +299,9 @@ class ServerSelector:
         """
         first = owner_url or self._preferred
         own = self.server_list_for(owner_url).urls
+        earlier = self._list_earlier_pools(now) if self._return_at and not owner_url else ()
         known = dict.fromkeys(
-            [*([first] if first else []), *own, *self.listed_urls, *self.configured_urls]
+            [*earlier, *([first] if first else []), *own, *self.listed_urls, *self.configured_urls]
         )
         urls = self._order_by_pool(known, owner_url) if self._site_urls else known
         trusted = owner_url if trust_home else None
@@ -304,6 +312,18 @@ class ServerSelector:
             return url != trusted, suspected, at if at is not None and suspected else 0.0
 
         return tuple(sorted(urls, key=rank))
+
+    def _list_earlier_pools(self, now: float) -> list[str]:
+        """Return the failed servers to try again that are configured before the preferred pool."""
+        if (preferred := self._list_by_url.get(self._preferred or "")) is None:
+            return []
+
+        def may_be_other_pool(url: str) -> bool:
+            its = self._list_by_url.get(url, KnownServerList()).urls
+            return {url, *its}.isdisjoint(preferred.urls)
+
+        earlier = takewhile(may_be_other_pool, self.configured_urls)
+        return [url for url in earlier if now >= self._return_at.get(url, math.inf)]
 
     def _order_by_pool(self, urls: Iterable[str], owner_url: str | None) -> list[str]:
         """Put a site before its parent. For a checkout, leave out the other pool."""

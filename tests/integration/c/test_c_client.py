@@ -421,6 +421,13 @@ def test_late_heartbeat_response_does_not_revive_a_seat(reader, result, outcome)
     assert said.stdout == "lapsed, not confirmed\n"
 
 
+@pytest.mark.parametrize(("pool", "orders"), [("cd", "cdab abcd"), ("cba", "cba cba")])
+def test_new_requests_return_to_the_first_pool_a_minute_after_its_failure(reader, pool, orders):
+    servers = {"version": 1, "list": [{"name": n, "url": f"http://{n}:1"} for n in pool]}
+    said = subprocess.run([reader, "return", json.dumps(servers)], **CAPTURE_TEXT)
+    assert said.stdout.split() == orders.split(), said.stderr
+
+
 @pytest.mark.parametrize(("shorter_s", "valid"), [(0, 1), (20, 0), (1_000_000, 0)])
 def test_process_restored_from_a_checkpoint_loses_its_seat(reader, shorter_s, valid):
     """The elapsed time is unknown, so the seat may have been granted to another client."""

@@ -8,6 +8,7 @@ from licraft.client.network.servers import (
     MAX_FAILED,
     MAX_SERVERS,
     MAX_VERSION,
+    RETURN_S,
     SUSPECT_S,
     ServerSelector,
     normalize_server_url,
@@ -233,6 +234,31 @@ def test_a_checkout_stays_with_the_pool_that_granted_it():
     routes.update_server_list(servers(4, B), B)
     assert routes.server_list_for(B).urls == (B,)
     assert routes.server_list_for(D).version == routes.server_list_version == 9
+
+
+@pytest.mark.parametrize(
+    ("lists", "first"),
+    [
+        pytest.param({C: (C, D)}, (A, B), id="a site that has never responded"),
+        pytest.param({A: (A, B), C: (C, D)}, (A, B), id="a site that has responded"),
+        pytest.param({C: (C, B, A)}, (C, B), id="one pool"),
+        pytest.param({A: (D,), C: (D,)}, (C, D), id="other names for the servers of one pool"),
+    ],
+)
+def test_new_requests_return_to_the_first_pool_a_minute_after_its_failure(lists, first):
+    routes = ServerSelector([A, B, C])
+    for version, (sender, urls) in enumerate(lists.items(), 1):
+        routes.update_server_list(servers(version, *urls), sender)
+    routes.record_failure(A, 0.0)
+    routes.record_failure(B, 0.0)
+    routes.prefer_server(C)
+    assert routes.failover_order(RETURN_S - 1)[0] == C
+    assert routes.failover_order(RETURN_S)[:2] == first
+    assert routes.failover_order(RETURN_S, owner_url=C)[0] == C
+    routes.record_success(A)  # A denial does not make a server the preferred one.
+    assert routes.failover_order(RETURN_S)[:2] == first
+    routes.record_failure(A, RETURN_S)
+    assert routes.failover_order(2 * RETURN_S - 1)[0] != A
 
 
 def test_a_list_that_arrives_on_the_way_is_walked_too():

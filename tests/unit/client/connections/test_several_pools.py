@@ -9,6 +9,7 @@ from support.runner.connection_files import install
 from unit.client.whole_pool import TTL_S, WholePool, new_machine
 
 from licraft.client import AsyncClient
+from licraft.client.network.servers import RETURN_S
 from licraft.errors import InvalidRequest, NoSeatsAvailable, PoolUnavailable, UnknownFeature
 from licraft.offline.connection_file import PoolConnection
 
@@ -123,3 +124,26 @@ async def test_offline_seats_and_bookings_stay_with_their_pool(is_first_down):
         first.line.cut = False
         await client.end_booking("job")
         assert not first.kept() | second.kept()
+
+
+async def test_checkouts_return_to_the_first_listed_pool_after_its_outage():
+    async with WholePool(["one"], secret="11") as site, WholePool(["two"], secret="22") as parent:
+
+        class Lines:
+            def __getattr__(self, name):
+                return getattr(site.line, name)
+
+            def request(self, method, url, *arguments, **keywords):
+                line = site.line if url in site.urls else parent.line
+                return line.request(method, url, *arguments, **keywords)
+
+        with patch("licraft.client.async_client.Transport", lambda *_: Lines()):
+            client = AsyncClient(site.urls + parent.urls, clock=site.line.now)
+        async with client:
+            site.line.cut = True
+            during = await client.checkout("cad")
+            site.line.cut = False
+            await asyncio.sleep(RETURN_S)
+            after = await client.checkout("cad")
+            await asyncio.sleep(3 * TTL_S)
+            assert (site.in_use(), parent.in_use()) == ({after.id}, {during.id})
