@@ -6,6 +6,8 @@ read them with it. `NON_COMPETING_REASONS` lists the waits that more seats would
 
 from __future__ import annotations
 
+import zlib
+from collections.abc import Sequence
 from typing import Annotated, Protocol, TypedDict
 
 from msgspec import Meta, Struct
@@ -14,6 +16,15 @@ MIN_WAIT_S = 1.0
 """The shortest delay that counts as a wait. Borrowing seats from a peer takes less time."""
 
 _Count = Annotated[int, Meta(ge=0, le=2**31)]
+
+
+class LimitHolder(Struct, frozen=True, omit_defaults=True, gc=False):
+    """A checkout that counts against a policy limit."""
+
+    id: Annotated[int, Meta(ge=0, lt=2**32)]
+    """The CRC-32 of the checkout's ID."""
+    seats: _Count = 0
+    """Its seats of the product, if the limit is on a product."""
 
 
 class SharedLimit(Struct, frozen=True, omit_defaults=True, gc=False):
@@ -28,6 +39,10 @@ class SharedLimit(Struct, frozen=True, omit_defaults=True, gc=False):
     """The most seats that they may hold at once."""
     subject: str = ""
     """The text "everyone", "group NAME" or "project NAME", if they share the limit."""
+    product_seats: _Count = 0
+    """If `seats` are those of a product, rather than its units: how many the request needs."""
+    holders: tuple[LimitHolder, ...] = ()
+    """In the usage log, earlier checkouts whose grants may omit the limit if they have no names."""
 
 
 class DeniedRequester(Struct, frozen=True, omit_defaults=True, gc=False):
@@ -44,7 +59,7 @@ class DeniedRequester(Struct, frozen=True, omit_defaults=True, gc=False):
     seconds: Annotated[float, Meta(ge=0, le=1e10)] = 0.0
     """The time from when the first request needed seats until the event."""
     limit: SharedLimit | None = None
-    """The smallest policy limit that the first request counted against."""
+    """The smallest policy limit on the feature that the first request counted against."""
     asker: str = ""
     """In an anonymized usage log, a pseudonym for the user and host."""
     other_limits: tuple[SharedLimit, ...] = ()
@@ -74,6 +89,30 @@ class _Denial(Protocol):
     def at_cap(self) -> bool: ...
     @property
     def no_demand(self) -> bool: ...
+
+
+class _Limited(Protocol):
+    @property
+    def limit(self) -> SharedLimit | None: ...
+    @property
+    def other_limits(self) -> tuple[SharedLimit, ...]: ...
+
+
+def list_limits(request: _Limited) -> tuple[SharedLimit, ...]:
+    """Return all policy limits of an event or a requester."""
+    return (request.limit, *request.other_limits) if request.limit else request.other_limits
+
+
+def split_limits(limits: Sequence[SharedLimit]) -> Attribution:
+    """Do the reverse of `list_limits`. Release 1.2 reads only `limit`, and only as units."""
+    if limits and not limits[0].product_seats:
+        return {"limit": limits[0], "other_limits": tuple(limits[1:])}
+    return {"limit": None, "other_limits": tuple(limits)}
+
+
+def hash_checkout_id(id: str) -> int:
+    """Return the number that stands for a checkout in `SharedLimit.holders`."""
+    return zlib.crc32(id.encode())
 
 
 def is_seat_shortage(denial: _Denial) -> bool:

@@ -174,7 +174,7 @@ class PoolEvent(Struct, omit_defaults=True, frozen=True, gc=False):
     no_demand: bool = False
     """Whether more seats would not have prevented a `no_seats` denial."""
     limit: SharedLimit | None = None
-    """The smallest policy limit that a granted or denied request counts against."""
+    """The smallest policy limit on `feature` that a granted or denied request counts against."""
     requesters: list[DeniedRequester] | None = None
     """Who was denied, if the event sums up several denials for lack of seats or places."""
     version: str = ""

@@ -143,6 +143,7 @@ class EventComponents:
             keep_s=config.usage_keep_s,
             names=config.usage_names,
             names_from=lambda: RetentionPeriod.visible(context, config.usage_names_s).first_day,
+            list_claims=lambda: context.state.quotas.claims,
         )
         self.gossip = EventGossip(context, self.events)  # It skips the events from the usage log.
         self.transfers = RecentTransfers(self.events)

@@ -127,7 +127,7 @@ class FeatureTimeline:
             )
         del durations, clients
         if demand and len(usage_tables.limit_index.seats) > 1:
-            own = usage_tables.read_checkouts(feature, product)
+            own = usage_tables.read_limited_checkouts(feature, product)
             demand.append(
                 _pack(*cut_demand_to_limits(usage_tables.limit_index, own, self.denied_demand))
             )

@@ -22,21 +22,30 @@ from licraft.reports.log.columns import Integers, TableReader
 from licraft.reports.log.log_events import UsageEvent
 from licraft.reports.log.log_replay import SpanningCheckouts
 from licraft.reports.log.log_summary import LogSummary
-from licraft.reports.log.summarizer import Requester, describe_requester
+from licraft.reports.log.summarizer import (
+    GRANT_COLUMNS,
+    Requester,
+    describe_requester,
+    identify_holder,
+)
 from licraft.reports.model.periods import ReportPeriod
 from licraft.schema.events import LINGERING
 
 _BATCH_ROWS = 32_768
 """Checkouts are read in batches of about this many, which bounds the size of temporary arrays."""
 _TIME_COLUMNS = ("start", "asked", "at")
-_CHECKOUT_COLUMNS = ("client", "start", "duration", "wait", "count", "is_paired", "is_request")
 
 
 class LimitIndex(NamedTuple):
-    """The `seats` of each policy limit, and a row of each client's limits, filled up with 0."""
+    """The policy limits of a log, which are numbered from 1."""
 
     seats: Integers
     of_client: Integers
+    """A row of each client's limits, filled up with 0."""
+    product_seats: Integers
+    """The `SharedLimit.product_seats` of each item of `of_client`."""
+    holders: Integers
+    """Rows of a checkout's `id`, a limit that its grant may omit, and its `product_seats`."""
 
 
 class ProductIndex(NamedTuple):
@@ -71,6 +80,8 @@ class Checkouts(NamedTuple):
     """Whether the seats, if there are any, are in use without having been requested."""
     is_instant: NDArray[np.bool_]
     """Whether it ended in the millisecond of its grant."""
+    id: Integers
+    """See `identify_holder`."""
 
     def to_holds(self, group: Integers) -> GroupHolds:
         """Return the seats that were held, given the `group` of each checkout."""
@@ -195,6 +206,7 @@ class UsageTables:
         self._replayed[grant.feature].extend(
             (client, start, max(0, end - start), wait_ms, grant.count, True, is_request)
         )
+        self._replayed[grant.feature].append(identify_holder(grant))
 
     def add_priced_checkout(
         self, grant: UsageEvent, steps: Sequence[tuple[int, int]], end: int, wait_ms: int, site: str
@@ -204,7 +216,7 @@ class UsageTables:
         is_lingering = grant.checkout.startswith(LINGERING)
         rows = self._steps[grant.feature]
         start = steps[0][0]
-        whole = max(0, end - start), is_lingering
+        whole = identify_holder(grant), max(0, end - start), is_lingering
         # The request is the step in which the period begins, or else the first.
         first = max((n for n, (since, _) in enumerate(steps) if since <= 0), default=0)
         steps = [(start, steps[first][1]), *(step for step in steps[first + 1 :] if step[0] < end)]
@@ -248,10 +260,27 @@ class UsageTables:
         requesters = self.list_requesters()
         width = max((len(each.limits) for each in requesters), default=0)
         of_client = np.zeros((len(requesters), width), np.int64)
+        product_seats = np.zeros_like(of_client)
+        holders = set[tuple[int, int, int]]()
         for client, each in enumerate(requesters):
             for column, limit in enumerate(each.limits):
-                of_client[client, column] = numbers[each.site, limit.key, limit.seats]
-        return LimitIndex(np.array([0, *(seats for _, _, seats in numbers)], np.int64), of_client)
+                number = of_client[client, column] = numbers[each.site, limit.key, limit.seats]
+                product_seats[client, column] = limit.product_seats
+                holders.update((one.id, number, one.seats) for one in limit.holders if one.id)
+        sizes = np.array([0, *(seats for _, _, seats in numbers)], np.int64)
+        listed = np.array(sorted(holders), np.int64).reshape(-1, 3)
+        return LimitIndex(sizes, of_client, product_seats, listed)
+
+    def read_limited_checkouts(self, feature: str, product: str = "") -> Iterator[Checkouts]:
+        """Like `read_checkouts`, plus the other ways to pay for its products, without their waits.
+
+        A product's limit counts its seats, whichever feature has paid for them.
+        """
+        yield from self.read_checkouts(feature, product)
+        names = {product} if product else {feature, *self.products.get(feature, ())}
+        payers = {other for other, products in self.products.items() if names & products}
+        for other in sorted((names | payers) - {feature}):
+            yield from (each._replace(asked=each.start) for each in self.read_checkouts(other))
 
     @cached_property
     def _referrals(self) -> ReferralMatcher:
@@ -285,7 +314,7 @@ class UsageTables:
             rows += part.count_rows("grants", feature)
             if rows >= _BATCH_ROWS or (rows and part is self._in_period[-1]):
                 yield self._clip(
-                    *(self._read(batch, "grants", feature, name) for name in _CHECKOUT_COLUMNS)
+                    *(self._read(batch, "grants", feature, name) for name in GRANT_COLUMNS)
                 )
                 batch = []
                 rows = 0
@@ -369,18 +398,18 @@ class UsageTables:
 
     def _read_replayed(self, feature: str) -> Integers:
         cells = np.array(self._replayed.get(feature, ()), np.int64)
-        return cells.reshape(-1, len(_CHECKOUT_COLUMNS)).T
+        return cells.reshape(-1, len(GRANT_COLUMNS)).T
 
     def _read_steps(self, feature: str) -> Integers:
         cells = np.array(self._steps.get(feature, ()), np.int64)
-        return cells.reshape(-1, len(_CHECKOUT_COLUMNS) + 2).T
+        return cells.reshape(-1, len(GRANT_COLUMNS) + 2).T
 
     def _clip(self, *columns: Integers) -> Checkouts:
         """Clip checkouts to the period, and take the seats from those outside it.
 
         Seats that were already held when the period began are treated as a request at its start.
         """
-        client, start, duration, wait, seats, is_paired, is_request = columns
+        client, start, duration, wait, seats, is_paired, is_request, id = columns
         is_request &= is_paired
         is_instant = duration == 0
         duration = np.maximum(duration, is_request)  # A request holds its seats for at least 1 ms.
@@ -400,4 +429,5 @@ class UsageTables:
             is_requested,
             ~is_requested,
             is_instant & is_requested,
+            id,
         )

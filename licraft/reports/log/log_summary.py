@@ -14,7 +14,7 @@ from dataclasses import dataclass
 
 from msgspec import Struct
 
-SUMMARY_VERSION = 6
+SUMMARY_VERSION = 7
 """Increment this whenever the same events would get a different summary, also through a change of
 `UsageEvent`. Stored summaries of any other version are rebuilt.
 """
@@ -58,7 +58,7 @@ class LogSummary(Struct, array_like=True):
     """
     grants: Table
     """One row per grant, with the columns `client`, `start`, `duration`, `wait`, `count`,
-    `is_paired` and `is_request` (false for lingering seats).
+    `is_paired`, `is_request` (false for lingering seats) and `id` (see `identify_holder`).
 
     A grant that is among `other_events` is not paired and has no duration, so its row adds no
     usage. It only ends the denial streak of its client.

@@ -21,7 +21,13 @@ from licraft.reports.log.log_events import (
     unix_ms,
 )
 from licraft.reports.log.log_summary import LogSummary
-from licraft.schema.demand import MIN_WAIT_S, SharedLimit, is_seat_shortage
+from licraft.schema.demand import (
+    MIN_WAIT_S,
+    SharedLimit,
+    hash_checkout_id,
+    is_seat_shortage,
+    list_limits,
+)
 from licraft.schema.events import LINGERING
 
 DENIAL_DELAY_S = 3.0
@@ -32,7 +38,7 @@ _POOL_EVENTS = ("server", "reclaimed", "license", "missed")
 _NOBODY = LoggedClient()
 _EARLIEST = datetime.min.replace(tzinfo=UTC)
 
-_GRANT_COLUMNS = ("client", "start", "duration", "wait", "count", "is_paired", "is_request")
+GRANT_COLUMNS = ("client", "start", "duration", "wait", "count", "is_paired", "is_request", "id")
 _END_COLUMNS = ("id", "place", "time", "line")
 _DENIAL_COLUMNS = ("client", "asked", "count", "times", "reason", "next_grant", "number", "is_late")
 _LOOP_COLUMNS = ("client", "at", "count", "times", "held", "below")
@@ -110,9 +116,8 @@ def summarize_events(events: Sequence[UsageEvent], replay_ids: Container[str] = 
                 open_rows[line.checkout] = len(grants[line.feature])
             duration = max(0, unix_ms(end.time) - at) if end is not None else 0
             is_request = not line.checkout.startswith(LINGERING)
-            grants[line.feature].append(
-                (client, at, duration, wait_ms(line), line.count, end is not None, is_request)
-            )
+            row = client, at, duration, wait_ms(line), line.count, end is not None, is_request
+            grants[line.feature].append((*row, identify_holder(line)))
     first_rows = dict(zip(grants, accumulate(map(len, grants.values()), initial=0), strict=False))
     open_edge = (
         (*_describe_edge(line), number, first_rows[line.feature] + open_rows[line.checkout])
@@ -129,7 +134,7 @@ def summarize_events(events: Sequence[UsageEvent], replay_ids: Container[str] = 
         first_ms=first_ms,
         last_ms=unix_ms(max(map(attrgetter("time"), events))),
         clients=_compress_lines(clients),
-        grants=encode_table(_GRANT_COLUMNS, grants),
+        grants=encode_table(GRANT_COLUMNS, grants),
         paired_ids=encode_id_set(ends),
         denials=encode_table(_DENIAL_COLUMNS, denials),
         reasons=list(reasons),
@@ -149,10 +154,17 @@ def wait_ms(grant: UsageEvent) -> int:
     return int(seconds * 1000) if seconds >= MIN_WAIT_S and not grant.at_cap else 0
 
 
+def identify_holder(grant: UsageEvent) -> int:
+    """Return the number of a checkout in `SharedLimit.holders`, or 0 if its grant has names."""
+    who = grant.client or _NOBODY
+    return 0 if who.user or who.host else hash_checkout_id(grant.checkout)
+
+
 def describe_requester(event: UsageEvent) -> tuple[object, ...]:
     """Return the fields of an event's `Requester`, without the optional ones if none is set."""
     who = event.client or _NOBODY
-    is_attributed = event.limit or event.groups or event.project or event.version
+    limits = list_limits(event)
+    is_attributed = limits or event.groups or event.project or event.version
     if event.product is None and not is_attributed and not event.blocked:
         return who.user, who.host, event.asker
     has_waited = event.kind == "granted" and event.seconds >= MIN_WAIT_S
@@ -163,7 +175,7 @@ def describe_requester(event: UsageEvent) -> tuple[object, ...]:
         event.product.feature if event.product else "",
         _is_capped(event),
         has_waited and not wait_ms(event),
-        (event.limit, *event.other_limits) if event.limit else (),
+        limits,
         event.groups[0] if event.groups else "",
         event.project,
         event.version,

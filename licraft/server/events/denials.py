@@ -193,11 +193,10 @@ class DenialTracker:
         if problem.code == DenialCode.NO_SEATS:
             seats = paid or request
             product = Product(request.feature, request.count) if paid else None
-            attribution.update(
-                self.find_limits(seats.feature, seats.count, request.client, product)
-            )
-            limit = attribution.get("limit")
-            no_demand = demand_s is None or (limit is not None and seats.count > limit.seats)
+            attribution.update(self.find_limits(seats.feature, request.client, product))
+            limits = filter(None, (attribution.get("limit"), *attribution.get("other_limits", ())))
+            is_too_large = any((each.product_seats or seats.count) > each.seats for each in limits)
+            no_demand = demand_s is None or is_too_large
         before = self._pending.get(asker)
         if before is not None:
             if no_demand:

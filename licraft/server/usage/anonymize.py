@@ -4,6 +4,7 @@ A report still needs to know whether the same user is denied repeatedly, and whe
 seats. The events about such a user therefore carry a pseudonym in their `asker` field. It is
 derived with a random key that changes daily and is never written to disk. A policy limit that could
 identify a person gets such a pseudonym too, and is left out until a request under it lacks seats.
+That request lists the checkouts that were left out (see `limit_holders`).
 
 Anonymizing an event again keeps its pseudonyms for users.
 """
@@ -15,7 +16,14 @@ import msgspec
 from msgspec.structs import replace
 
 from licraft.schema.checkouts import ClientInfo
-from licraft.schema.demand import MIN_WAIT_S, Attribution, DeniedRequester, SharedLimit
+from licraft.schema.demand import (
+    MIN_WAIT_S,
+    Attribution,
+    DeniedRequester,
+    SharedLimit,
+    list_limits,
+    split_limits,
+)
 from licraft.schema.events import EventKind, PoolEvent
 from licraft.util.blake2 import blake2b
 from licraft.util.user_host_matching import fold_name, user_host_key
@@ -104,7 +112,7 @@ class EventAnonymizer:
             self._denied.clear()
             self._awaited_limits.clear()
         asker = self._name_requester(client) if client is not None else ""
-        was_short = event.kind is EventKind.DENIED or event.seconds - event.blocked >= MIN_WAIT_S
+        was_short = may_lack_seats(event)
         if event.kind is EventKind.DENIED:
             self._denied.add(asker)
         has_names = bool(asker)
@@ -140,12 +148,11 @@ class EventAnonymizer:
     def _anonymize_attribution(
         self, request: PoolEvent | DeniedRequester, *, was_short: bool, has_names: bool
     ) -> Attribution:
-        named = filter(None, (request.limit, *request.other_limits))
-        limits = [self._anonymize_limit(each, has_names=has_names) for each in named]
+        limits = [self._anonymize_limit(each, has_names=has_names) for each in list_limits(request)]
         if was_short:
             self._awaited_limits.update(each.key for each in limits)
-        kept = tuple(each for each in limits if each.subject or each.key in self._awaited_limits)
-        found: Attribution = {"limit": kept[0] if kept else None, "other_limits": kept[1:]}
+        kept = [each for each in limits if each.subject or each.key in self._awaited_limits]
+        found = split_limits(kept)
         if has_names:
             found["groups"] = tuple(self._hide_if_small("group", name) for name in request.groups)
             found["project"] = request.project and self._hide_if_small("project", request.project)
@@ -157,7 +164,7 @@ class EventAnonymizer:
         is_small = name and has_names and not self._is_large(kind, name)
         if kind and not is_small:
             return limit
-        return SharedLimit(self._pseudonym(limit.key), limit.seats)
+        return replace(limit, key=self._pseudonym(limit.key), subject="")
 
     def _hide_if_small(self, kind: str, name: str) -> str:
         return name if self._is_large(kind, name) else SMALL_GROUPS
@@ -173,6 +180,11 @@ class EventAnonymizer:
 
     def _pseudonym(self, name: str) -> str:
         return blake2b(name.encode(), digest_size=6, key=self._key).hexdigest()
+
+
+def may_lack_seats(request: PoolEvent) -> bool:
+    """Return whether a request was denied, or was granted after a wait for seats."""
+    return request.kind is EventKind.DENIED or request.seconds - request.blocked >= MIN_WAIT_S
 
 
 def hide_names(event: PoolEvent) -> PoolEvent:

@@ -87,7 +87,7 @@ def _rewrite_files(
     went to a site's parent. All files therefore get the same pseudonyms.
     """
     anonymizers = defaultdict[str, EventAnonymizer](lambda: EventAnonymizer(large))
-    for event in _select_events(files, b'"kind":"denied"', b'"limit":'):
+    for event in _select_events(files, b'"kind":"denied"', b'"key":'):
         anonymizers[event.time[:10]].anonymize(event)
     written = {}
     failures = []

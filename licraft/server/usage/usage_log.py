@@ -10,7 +10,7 @@ import asyncio
 import errno
 import logging
 import re
-from collections.abc import AsyncGenerator, Callable, Iterator
+from collections.abc import AsyncGenerator, Callable, Iterator, Mapping
 from datetime import date
 from pathlib import Path
 
@@ -18,6 +18,7 @@ import msgspec
 
 from licraft.alerts.alerts import make_alert
 from licraft.core.command_outcomes import DenialCode
+from licraft.core.seats.quota import QuotaClaim
 from licraft.schema.events import EventKind, PoolEvent
 from licraft.schema.pool import Concern
 from licraft.schema.problems import Problem
@@ -25,6 +26,7 @@ from licraft.schema.public_client_ids import is_public_id, with_public_id
 from licraft.server.events.retention import RetentionPeriod, first_retained_day
 from licraft.server.events.stream import EventStream, StoredEvent
 from licraft.server.usage.anonymize import EventAnonymizer, decode_event, hide_names
+from licraft.server.usage.limit_holders import LimitHolderTracker
 from licraft.server.usage.log_files import (
     UsageFiles,
     read_time_range,
@@ -61,13 +63,14 @@ class UsageLog:
         keep_s: float | None = None,
         names: bool = True,
         names_from: Callable[[], str] = str,
+        list_claims: Callable[[], Mapping[str, QuotaClaim]] = dict,
     ) -> None:
         """Open the usage log, and load its most recent events into the event stream `events`.
 
         Events are deleted after `keep_s` seconds. Their age is measured against `today`, the date
         on which the pool's servers agree, because this server's own clock may have jumped. If
         `names` is false, user and host names are not logged. Those from before the day `names_from`
-        are never read.
+        are never read. `list_claims` returns the pool's quota claims.
         """
         self._directory = directory
         self._events = events
@@ -90,6 +93,7 @@ class UsageLog:
         """
         self._replay_recent_events()
         self._summarizer = RepeatedCheckoutSummarizer()
+        self._limit_holders = LimitHolderTracker(list_claims)
         self._unwritten: list[PoolEvent] = []
         """The events from a failed write, which will be retried."""
         self._number = events.count
@@ -278,7 +282,8 @@ class UsageLog:
             if self._should_log(stored.event)
         ]
         self._number = events.count
-        return self._summarizer.process_events(news, asyncio.get_running_loop().time(), flush=flush)
+        due = self._summarizer.process_events(news, asyncio.get_running_loop().time(), flush=flush)
+        return list(map(self._limit_holders.process_event, due))
 
     def _should_log(self, event: PoolEvent) -> bool:
         if event.kind is EventKind.REFUSED or event.id in self._replayed_ids:

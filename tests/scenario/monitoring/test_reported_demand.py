@@ -16,13 +16,13 @@ from licraft.schema.events import PoolEvent
 from licraft.schema.policies import PolicyRequest
 from licraft.server.events import denials
 from licraft.server.usage.anonymize import EventAnonymizer
-from licraft.testing import InProcessPool
+from licraft.testing import InProcessPool, PriceCode
 
 LIMIT = "- {limit: cad, for: everyone, each: 2}\n"
 
 
-async def install(pool, seats, *rules):
-    await pool.install({"cad": seats})
+async def install(pool, seats, *rules, prices=()):
+    await pool.install(seats if prices else {"cad": seats}, prices=prices)
     if rules:
         policy = PolicyRequest(f"number: 1\nrules:\n{''.join(rules)}")
         installed = await pool.server(pool.leader).admin.change_handlers.install_policy(policy)
@@ -61,7 +61,7 @@ async def later(delay_s, job):
     await job
 
 
-async def report(pool, after_s=5.0, is_anonymous=False):
+async def report(pool, after_s=5.0, is_anonymous=False, feature=""):
     await pool.advance(after_s)
     log = b"".join([batch async for batch in pool.server("alpha").activity.usage_log.read("", "")])
     if is_anonymous:
@@ -71,7 +71,7 @@ async def report(pool, after_s=5.0, is_anonymous=False):
     end = datetime.fromtimestamp(pool.clocks["alpha"].wall(), UTC)
     builder = UsageReportBuilder(ReportPeriod(end.replace(hour=0), end, UTC))
     builder.process_events(UsageLogReader().read([[log]]))
-    (use,) = builder.build_report().features
+    (use,) = (each for each in builder.build_report().features if feature in ("", each.feature))
     return use
 
 
@@ -115,6 +115,48 @@ async def test_demand_is_within_all_limits(wait_s):
         await finish(pool, run_job(pool, "bob", 0, 12.0, count=2), *jobs)
         assert (await report(pool)).enough["100"] == 5
         assert (await report(pool, 0.0, is_anonymous=True)).enough["100"] == 5
+
+
+@pytest.mark.parametrize("wait_s", [0.0, 300.0])
+@pytest.mark.parametrize("is_restarted", [False, True])
+async def test_seats_granted_before_a_shortage_count_without_names(wait_s, is_restarted):
+    """Ann and Bob have a seat each. Her limit leaves her one more, however many jobs she has."""
+
+    async def restart():
+        await pool.stop("alpha")
+        pool.start("alpha")
+
+    async with InProcessPool(1, ttl_s=600.0) as pool:
+        await install(pool, 2, LIMIT)
+        jobs = [later(10.0, run_job(pool, "ann", n, 12.0, wait_s)) for n in range(1, 4)]
+        jobs += [later(1.0, restart())] if is_restarted else []
+        await finish(pool, run_job(pool, "ann", 0, 14.0), run_job(pool, "bob", 0, 14.0), *jobs)
+        assert (await report(pool)).enough["100"] == 3
+        assert (await report(pool, 0.0, is_anonymous=True)).enough["100"] == 3
+
+
+@pytest.mark.parametrize("wait_s", [0.0, 300.0])
+@pytest.mark.parametrize("level", ["user,host", ""])
+async def test_a_limit_on_a_product_counts_its_seats(wait_s, level):
+    """Ann and Bob use all 10 units. She may run one more seat, for 5 units."""
+    async with InProcessPool(1, ttl_s=600.0) as pool:
+        prices = [PriceCode("cad", "units", 5, level=level)]
+        await install(pool, {"units": 10}, LIMIT, prices=prices)
+        jobs = (later(1.0, run_job(pool, "ann", n, 4.0, wait_s)) for n in range(1, 5))
+        await finish(pool, run_job(pool, "ann", 0, 6.0), run_job(pool, "bob", 0, 6.0), *jobs)
+        assert (await report(pool)).enough["100"] == 15
+        assert (await report(pool, 0.0, is_anonymous=True)).enough["100"] == 15
+
+
+async def test_a_limit_on_a_product_counts_the_seats_that_another_feature_pays_for():
+    async with InProcessPool(1, ttl_s=600.0) as pool:
+        prices = [PriceCode("cad", "units", 5), PriceCode("cad", "spare", 5, order=2)]
+        await install(pool, {"units": 5, "spare": 5}, LIMIT, prices=prices)
+        jobs = (later(2.0, run_job(pool, "ann", n, 4.0, 0.0)) for n in range(1, 5))
+        ann = later(1.0, run_job(pool, "ann", 0, 6.0))
+        await finish(pool, run_job(pool, "bob", 0, 6.0), ann, *jobs)
+        uses = [await report(pool, feature=name) for name in ("units", "spare")]
+        assert sum(use.enough["100"] for use in uses) == 15
 
 
 @pytest.mark.parametrize(

@@ -30,7 +30,7 @@ from licraft.policies.schedule import to_utc_datetime
 from licraft.policies.site_rules import adapt_for_site
 from licraft.policies.subjects import MAX_NAME, PolicyClient
 from licraft.schema.checkouts import ClientInfo
-from licraft.schema.demand import Attribution, SharedLimit
+from licraft.schema.demand import Attribution, SharedLimit, split_limits
 from licraft.schema.problems import Problem
 from licraft.server.checkout.model.denial_helpers import build_feature_denial
 from licraft.server.consensus.replicated_state import ReplicatedState
@@ -348,21 +348,18 @@ class PolicyEvaluator:
         return groups
 
     def find_limits(
-        self, feature: str, count: int, client: ClientInfo | None, product: Product | None
+        self, feature: str, client: ClientInfo | None, product: Product | None
     ) -> Attribution:
-        """Return the policy's limits on a request for `count` seats or units of a feature."""
+        """Return the policy's limits on a request for seats or units of a feature."""
         demand = self.quota_demand(feature, client, product.feature if product else "")
-        limits = list(demand.limits) if demand else []
-        if product and not product.is_leveled:
-            own = self.quota_demand(product.feature, client)
-            for key, seats in own.limits if own else ():  # In units, at the price of this request.
-                limits.append((key, seats * count // product.seats))
-        found = sorted((min(seats, _MAX_LIMIT), key) for key, seats in limits)
-        logged = tuple(
-            SharedLimit(key, seats, self._limit_subjects.get(key.partition("/")[2], ""))
-            for seats, key in found[:_MAX_LOGGED]
-        )
-        return {"limit": logged[0], "other_limits": logged[1:]} if logged else {}
+        found = [(0, seats, key) for key, seats in demand.limits] if demand else []
+        if product and (own := self.quota_demand(product.feature, client)):
+            found += ((product.seats, seats, key) for key, seats in own.limits)
+        logged = []
+        for product_seats, seats, key in sorted(found)[:_MAX_LOGGED]:
+            subject = self._limit_subjects.get(key.partition("/")[2], "")
+            logged.append(SharedLimit(key, min(seats, _MAX_LIMIT), subject, product_seats))
+        return split_limits(logged) if logged else {}
 
     def attribute_checkout(self, checkout: LedgerCheckout) -> tuple[ClientIdentity, Attribution]:
         """Return a checkout's client and what it counts against, both of which are in its token."""
@@ -376,8 +373,7 @@ class PolicyEvaluator:
         if "limit" in self.current.rule_types and (address or not self._has_limits_by_address):
             token = CLIENT_ADDRESS.set(address)
             try:
-                client = fields.client_info
-                found.update(self.find_limits(fields.feature, fields.count, client, fields.product))
+                found.update(self.find_limits(fields.feature, fields.client_info, fields.product))
             finally:
                 CLIENT_ADDRESS.reset(token)
         return who, found
