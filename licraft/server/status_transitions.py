@@ -125,6 +125,7 @@ class StatusTransitionHandler:
         """
         me = self._lease.member
         known = me is not None and me.incarnation == self._lease.incarnation
+        self._mover.buffer_early_moves(self._context.replicated)
         told = self._mover.reconcile_with_snapshot(self._context.replicated.index_before_snapshot)
         if self._lease.incarnation and not (known and told):
             # Either the snapshot hides a new incarnation of this server, and thus whether its seats

@@ -15,7 +15,7 @@ from licraft.core import state_version
 from licraft.core.apply import apply, voters_after
 from licraft.core.codec import CodecError, VersionTooNew, decode_entry, decode_state, encode_state
 from licraft.core.log.commands import Command, LogEntry, MembershipCommand, unwrap_audited
-from licraft.core.log.events import AllocationsChanged, AppliedEntry, Event
+from licraft.core.log.events import AllocationsChanged, AppliedEntry, CheckoutMoved, Event
 from licraft.core.pool.invariants import check_invariants
 from licraft.core.pool.state import PoolState, ServerState, ServerStatus
 from licraft.core.pool.state_copy import copy_state
@@ -44,6 +44,10 @@ class ReplicatedState:
         self.on_restored: list[Callable[[], None]] = []
         self.index_before_snapshot = 0
         """The last log index that had been applied before the most recent snapshot was restored."""
+        self.snapshot_move_indexes: dict[str, int] = {}
+        """Each server's `moved_index` in that snapshot."""
+        self.early_moves: list[tuple[CheckoutMoved, int]] = []
+        """The moves that were applied before anyone had subscribed, each with its log index."""
 
     def apply(self, index: int, command: bytes) -> AppliedEntry:
         """Apply the committed entry at a log index, and return its outcomes and events."""
@@ -65,6 +69,8 @@ class ReplicatedState:
                 broken = seats.find_inconsistency() if seats else None
                 if broken:
                     raise InvariantBroken(f"log index {index}: {broken}")
+            elif isinstance(event, CheckoutMoved) and not self.on_applied:
+                self.early_moves.append((event, index))
         for follow in self.on_applied:
             follow(applied)
         return applied
@@ -197,6 +203,7 @@ class ReplicatedState:
         if faults:
             raise InvariantBroken(f"snapshot of log index {index}: {'; '.join(faults)}")
         self.index_before_snapshot = self.state.index
+        self.snapshot_move_indexes = {name: s.moved_index for name, s in state.servers.items()}
         self.state = state
         self.notify_restored()
 

@@ -18,6 +18,7 @@ from licraft.core.pool.state import PoolState
 from licraft.errors import NotExecuted
 from licraft.server.consensus.background_tasks import IntervalTimer
 from licraft.server.consensus.proposer import Proposer
+from licraft.server.consensus.replicated_state import ReplicatedState
 from licraft.server.consensus.server_lease import ServerLease
 from licraft.server.seats.checkout_ownership import find_client_checkout
 from licraft.server.seats.grants import GrantManager
@@ -321,6 +322,18 @@ class CheckoutMover:
                     )
 
     # -- startup ------------------------------------------------------------------------------
+
+    def buffer_early_moves(self, replicated: ReplicatedState) -> None:
+        """Remember the moves that the engine has replayed from disk before this server started.
+
+        Even an orderly stop can leave one committed but not applied, and so not in the ledger file.
+        """
+        moves, replicated.early_moves = replicated.early_moves, []
+        hidden_index = replicated.snapshot_move_indexes.get(self._server, 0)
+        for event, index in moves if hidden_index <= self._grants.saved_checkout_move_index else ():
+            # `ServerCameUp` lists the latest adoptions. An older one's ID may be in use again.
+            if not (event.adopted and event.issuer == self._server):
+                self._buffer_checkout_move(event, index)
 
     def _buffer_checkout_move(self, event: CheckoutMoved, index: int) -> None:
         """Remember a checkout's move between servers until this server reenters service.
