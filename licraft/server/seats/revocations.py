@@ -32,7 +32,7 @@ from licraft.server.seats.ledger_messages import (
 )
 from licraft.server.seats.sharer_rosters import SharerRosters, sharer_key
 from licraft.server.seats.token_fields import TokenFields
-from licraft.server.seats.tombstones import client_tombstone_key
+from licraft.server.seats.tombstones import EndState, client_tombstone_key
 from licraft.util.clock import format_timestamp
 
 _RPC_TIMEOUT_S = 0.25
@@ -138,10 +138,16 @@ class Revoker:
     async def _fence(self, checkout: LedgerCheckout) -> bool:
         """Keep the pool from restoring a checkout. Return False if this must be tried again."""
         context = self._context
-        if (is_committed := await self._commit_fence(self._make_fence(checkout))) is not None:
-            return is_committed
-        # The log cannot record it, so the peers that respond get a tombstone instead.
         roster = self._rosters.by_id.get(checkout.id)
+        # A reuse of the ID lifts the checkout's fence for all but its first client.
+        sharers = [s.fields for s in roster.sharers.values() if s.fields.sharer] if roster else []
+        unfenced = (s for s in sharers if self._rosters.end_state(s) is not EndState.FINAL)
+        is_committed, *others = await asyncio.gather(
+            self._commit_fence(self._make_fence(checkout)), *map(self.fence_sharer, unfenced)
+        )
+        if is_committed is not None:
+            return is_committed and all(others)
+        # The log cannot record it, so the peers that respond get a tombstone instead.
         client = None if roster and roster.sharers else checkout.client
         report = EndedCheckoutsReport([client_tombstone_key(checkout.id, client)])
         calls = [

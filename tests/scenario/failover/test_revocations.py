@@ -8,6 +8,7 @@ from support.virtual.failover_helpers import (
     make_failover_pool,
     wait_until_marked_down,
 )
+from support.virtual.named_users import install, sign
 from support.virtual.reused_seats import (
     ANN,
     BOB,
@@ -27,7 +28,7 @@ from licraft.api.router import Router
 from licraft.api.routes import ROUTES
 from licraft.api.web_ui import WebUi
 from licraft.core.log.commands import FenceCheckout
-from licraft.schema.checkouts import CheckoutRequest
+from licraft.schema.checkouts import CheckoutRequest, ClientInfo
 from licraft.testing import COMMITTED, LOST, late
 
 
@@ -140,6 +141,22 @@ async def test_a_checkout_stays_revoked_if_another_client_reuses_its_id():
         await pool.until(pool.start("beta").lease.is_valid)
         await wait_until_marked_down(pool, "gamma")
         await assert_only_new_holder_is_renewed(pool, "beta", old, new)
+
+
+async def test_all_clients_of_a_shared_seat_stay_revoked_if_its_id_is_reused():
+    async with make_failover_pool() as pool:
+        await install(pool, sign(pool, count=6, options={"share": "host"}))
+        first = await take(pool, ANN, id="render")
+        second = await take(pool, ClientInfo("c3", "eve", ANN.host))
+        pool.crash("beta")  # It gets no tombstone.
+        assert await delete(pool, first.id) == 204
+        new = await take(pool, BOB, id="render")
+        await pool.advance(1.0)
+        pool.crash("gamma")
+        await pool.until(pool.start("beta").lease.is_valid)
+        await wait_until_marked_down(pool, "gamma")
+        assert (await heartbeat_and_confirm(pool, "beta", second.token)).status == "lost"
+        await assert_only_new_holder_is_renewed(pool, "beta", first, new)
 
 
 async def test_the_pool_forgets_a_revocation_once_the_token_has_expired():
