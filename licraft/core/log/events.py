@@ -6,6 +6,7 @@ A command that already describes its change serves as its own event.
 from dataclasses import dataclass
 
 from licraft.core.client_identity import ClientIdentity
+from licraft.core.client_origin import ClientOrigin
 from licraft.core.command_outcomes import CommandOutcome
 from licraft.core.log.commands import (
     Command,
@@ -138,6 +139,8 @@ class CheckoutMoved:
     product: Product | None = None
     sharers: tuple[str, ...] = ()
     """See `HandOver.sharers`."""
+    origin: ClientOrigin | None = None
+    """For a server that has restarted, and so no longer has the client's token or request."""
 
     @property
     def has_moved(self) -> bool:

@@ -243,7 +243,9 @@ def lend_booked_seats(state: PoolState, command: LendBooked, events: list[Event]
     )
     if holding.feature != command.feature or not fits:
         return refused_outcome(DenialCode.NO_SEATS, holding.idle_count)
-    step = JobStepSeats(server.name, command.count, command.client, command.product)
+    step = JobStepSeats(
+        server.name, command.count, command.client, command.product, origin=command.origin
+    )
     if claim is not None and (outcome := claim_for_step(state, claim, step)) is not DONE:
         return outcome
     seats.move_from_pool_held(command.count, server.name)
@@ -261,6 +263,7 @@ def lend_booked_seats(state: PoolState, command: LendBooked, events: list[Event]
             server.name,
             False,
             product=command.product,
+            origin=command.origin,
         ),
         AllocationsChanged(seats.feature),
     )

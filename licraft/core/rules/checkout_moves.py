@@ -258,6 +258,7 @@ def _make_checkout_moved_event(command: Adopt | HandOver) -> CheckoutMoved:
         command.since_s if isinstance(command, HandOver) else 0.0,
         command.product,
         command.sharers if isinstance(command, HandOver) else (),
+        command.origin,
     )
 
 

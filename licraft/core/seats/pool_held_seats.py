@@ -65,6 +65,7 @@ class JobStepSeats:
     product: Product | None = field(default=None, metadata=added_in_version(4))
     has_booked_terms: bool = field(default=False, metadata=added_in_version(5))
     """Whether the license terms of its claim go back to the booking when it ends."""
+    origin: ClientOrigin | None = field(default=None, metadata=added_in_version(9))
 
 
 @dataclass(frozen=True, slots=True)

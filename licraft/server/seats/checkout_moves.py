@@ -26,6 +26,7 @@ from licraft.server.seats.peer_checkouts import PeerCheckouts
 from licraft.server.seats.saved_ledger import SavedLedger
 from licraft.server.seats.sharer_rosters import SharerRosters
 from licraft.server.seats.token_fields import NOBODY, TokenDetails, TokenFields
+from licraft.server.seats.tokens import decode_trusted_token
 from licraft.server.seats.tombstones import EndState
 from licraft.server.seats.transfer import transfer_checkouts
 from licraft.util.clock import Clock
@@ -179,6 +180,7 @@ class CheckoutMover:
             down_index,
             self._server,
             fields.product,
+            fields.origin,
         )
         afterward = self.before_adoption(fields)
         if self._count_toward_burst():
@@ -227,6 +229,7 @@ class CheckoutMover:
             since_s=given.granted_at_s if given else 0.0,
             product=given.product if given else None,
             sharers=self._rosters.list_for_handover(given.id) if given else (),
+            origin=decode_trusted_token(given.token).origin if given else None,
         )
         ids = [given.id] if given else []
         transfer_checkouts(self._grants, self._proposer, ids, command, ends_checkouts=False)
@@ -282,6 +285,7 @@ class CheckoutMover:
             details,
             event.since_s,
             event.product,
+            event.origin,
         )
         if event.sharers and (
             seat := find_client_checkout(self._grants.ledger, event.id, event.client)
@@ -318,7 +322,12 @@ class CheckoutMover:
                 here = lent.server == self._server
                 if here and ledger.get(id) is None and not ledger.is_being_handed_over(id):
                     self._grants.receive_checkout(
-                        holding.feature, id, lent.count, lent.client, product=lent.product
+                        holding.feature,
+                        id,
+                        lent.count,
+                        lent.client,
+                        product=lent.product,
+                        origin=lent.origin,
                     )
 
     # -- startup ------------------------------------------------------------------------------

@@ -13,6 +13,7 @@ from typing import Final
 from msgspec import structs
 
 from licraft.core.client_identity import ClientIdentity
+from licraft.core.client_origin import ClientOrigin
 from licraft.core.leases import checkout_expiry_time
 from licraft.core.pool.state import PoolState
 from licraft.core.prices import Product
@@ -37,7 +38,7 @@ from licraft.server.seats.ledger_messages import LendableSeats
 from licraft.server.seats.queue_order import TOP_PRIORITY, split_queue_key
 from licraft.server.seats.saved_ledger import SavedLedger
 from licraft.server.seats.takeover_locks import TakeoverLocks
-from licraft.server.seats.token_fields import TokenDetails, origin_details
+from licraft.server.seats.token_fields import TokenDetails
 from licraft.server.seats.tokens import TokenIssuer
 from licraft.server.seats.tombstones import Tombstones
 from licraft.server.seats.wait_queue import WaitQueue
@@ -677,6 +678,7 @@ class GrantManager:
         details: TokenDetails | None = None,
         since_s: float = 0.0,
         product: Product | None = None,
+        origin: ClientOrigin | None = None,
     ) -> None:
         """Add a checkout that has moved here from another server to the ledger.
 
@@ -694,7 +696,9 @@ class GrantManager:
         if known is not None and is_same_request(known, *asked, client):
             self.renew(known)
             return
-        details = details or self.step_origins.get(id) or origin_details(None, "", None)
+        origin = origin or ClientOrigin()
+        plain = TokenDetails(origin.project, origin.display, "", address=origin.address)
+        details = details or self.step_origins.get(id) or plain
         is_plain_step = details.needs == "" and is_step_checkout(id)
         claim = self.state.quotas.claims.get(id) if is_plain_step else None
         if claim is not None:  # A job step that loses its seats must get the same kind again.

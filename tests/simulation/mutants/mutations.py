@@ -28,7 +28,6 @@ from licraft.core.command_outcomes import CommandOutcome
 from licraft.core.log.commands import Adopt, Command, ForgetMoves, LogEntry, ServerDown
 from licraft.core.log.events import AppliedEntry, CheckoutMoved, ServerCameUp
 from licraft.core.pool.state import PoolState
-from licraft.core.prices import Product
 from licraft.core.seats.ledger import LedgerCheckout
 from licraft.schema.checkouts import HeartbeatResult
 from licraft.server.checkout.failover import FailoverHandler
@@ -299,7 +298,8 @@ def received_and_not_renewed(
     client: ClientIdentity,
     details: TokenDetails | None = None,
     since_s: float = 0.0,
-    product: Product | None = None,
+    *_: object,
+    **__: object,
 ):
     """A handover does not renew a checkout whose id is already in the ledger."""
     if self.ledger.get(id) is None:

@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 from unit.server.server_bench import ANN, BOOT, LEASE_S, Bench
 
+from licraft.core.client_origin import ClientOrigin
 from licraft.core.command_outcomes import DONE, NO_EFFECT
 from licraft.core.log.commands import Adopt, HandOver, RequestHandover
 from licraft.core.log.events import CheckoutMoved
@@ -98,7 +99,8 @@ async def test_an_adoption_is_proposed_once_at_a_time(tmp_path):
     bench = Bench(tmp_path)
     first = bench.moves.adopt(bench.fields(), "gamma", 7)
     assert bench.moves.adopt(bench.fields(), "gamma", 7) is first
-    assert bench.commands.submitted == [Adopt("A", "cad", 2, ANN, "gamma", 7, "beta")]
+    adoption = Adopt("A", "cad", 2, ANN, "gamma", 7, "beta", origin=ClientOrigin())
+    assert bench.commands.submitted == [adoption]
     first.set_result(NO_EFFECT)
     await asyncio.sleep(0)
     bench.moves.adopt(bench.fields(), "gamma", 8)
@@ -120,7 +122,9 @@ async def test_a_claimed_checkout_is_set_aside_and_handed_over(tmp_path):
     bench = Bench(tmp_path)
     bench.granted()
     bench.asked()
-    handed = HandOver("A", "cad", 2, ANN, "beta", "gamma", 2, since_s=bench.clock.wall())
+    handed = HandOver(
+        "A", "cad", 2, ANN, "beta", "gamma", 2, since_s=bench.clock.wall(), origin=ClientOrigin()
+    )
     assert bench.commands.submitted == [handed]
     record = bench.grants.ledger
     assert record.is_being_handed_over("A")

@@ -100,6 +100,7 @@ class LendBooked(Command):
     client: ClientIdentity
     product: Product | None = field(default=None, metadata=added_in_version(4))
     claim: ClaimQuota | None = field(default=None, metadata=added_in_version(5))
+    origin: ClientOrigin | None = field(default=None, metadata=added_in_version(9))
 
 
 @dataclass(frozen=True, slots=True)

@@ -4,6 +4,7 @@ from dataclasses import dataclass, field
 from typing import ClassVar
 
 from licraft.core.client_identity import ClientIdentity
+from licraft.core.client_origin import ClientOrigin
 from licraft.core.log.commands.base import Command
 from licraft.core.pool.state import LeaseEnd
 from licraft.core.prices import Product, ProductUse
@@ -112,6 +113,7 @@ class HandOver(Command):
     product: Product | None = field(default=None, metadata=added_in_version(4))
     sharers: tuple[str, ...] = field(default=(), metadata=added_in_version(5))
     """If the checkout is shared and `issuer` knows all of its clients: their tokens."""
+    origin: ClientOrigin | None = field(default=None, metadata=added_in_version(9))
 
 
 @dataclass(frozen=True, slots=True)
@@ -132,6 +134,7 @@ class Adopt(Command):
     down_index: int
     server: str
     product: Product | None = field(default=None, metadata=added_in_version(4))
+    origin: ClientOrigin | None = field(default=None, metadata=added_in_version(9))
 
 
 @dataclass(frozen=True, slots=True)

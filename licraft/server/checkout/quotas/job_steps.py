@@ -25,7 +25,7 @@ from licraft.core.seats.pool_held_seats import (
 )
 from licraft.policies.policy import QuotaDemand
 from licraft.schema.problems import Problem
-from licraft.server.checkout.eligibility.policy_evaluator import CLIENT_ADDRESS
+from licraft.server.checkout.eligibility.client_origin import capture_origin
 from licraft.server.checkout.model.denial_helpers import build_feature_denial, describe_owner
 from licraft.server.checkout.model.grant_plan import GrantKind, GrantPlan
 from licraft.server.checkout.model.responses import ResponseBuilder
@@ -181,11 +181,19 @@ class JobStepManager:
         claim = self._quota_claimer.build_claim(request, demand, [entry]).to_command(
             self._context.name
         )
+        origin = capture_origin(request.client)
         command = LendBooked(
-            claim.server, claim.id, claim.feature, claim.count, client, request.product, claim
+            claim.server,
+            claim.id,
+            claim.feature,
+            claim.count,
+            client,
+            request.product,
+            claim,
+            origin,
         )
-        origin = origin_details(request.client, CLIENT_ADDRESS.get(), request.version)
-        self._grants.step_origins[claim.id] = origin
+        details = origin_details(request.client, origin.address, request.version)
+        self._grants.step_origins[claim.id] = details
         try:
             return await self._quota_claimer.await_effect(self._context.proposer.submit(command))
         finally:
