@@ -32,8 +32,9 @@ _ENDS = frozenset((EventKind.RETURNED, EventKind.EXPIRED, EventKind.REVOKED))
 class LimitHolderTracker:
     """A filter between the event stream and the usage log, which sets `SharedLimit.holders`."""
 
-    def __init__(self, list_claims: Callable[[], Mapping[str, QuotaClaim]]) -> None:
+    def __init__(self, server: str, list_claims: Callable[[], Mapping[str, QuotaClaim]]) -> None:
         """`list_claims` returns the pool's quota claims, by checkout ID."""
+        self._server = server
         self._list_claims = list_claims
         self._day = ""
         self._awaited: set[str] = set()
@@ -54,8 +55,8 @@ class LimitHolderTracker:
             for each in self._awaited, self._keys, self._open, self._ended:
                 each.clear()
             self._load_claims()
-        elif event.kind is EventKind.SERVER:  # This server may just have caught up with the pool.
-            self._load_claims()
+        elif event.kind is EventKind.SERVER and event.other == self._server:
+            self._load_claims()  # After a start, this server has now caught up with the pool.
         self._room = MAX_LISTED
         if event.requesters:
             listed = [self._list_holders(each, event) for each in event.requesters]

@@ -93,7 +93,7 @@ class UsageLog:
         """
         self._replay_recent_events()
         self._summarizer = RepeatedCheckoutSummarizer()
-        self._limit_holders = LimitHolderTracker(list_claims)
+        self._limit_holders = LimitHolderTracker(events.server, list_claims)
         self._unwritten: list[PoolEvent] = []
         """The events from a failed write, which will be retried."""
         self._number = events.count

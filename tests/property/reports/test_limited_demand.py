@@ -150,7 +150,7 @@ def filter_events(events, restart=-1):
     named, nameless = [], []
     for number, event in enumerate(events):
         if number in (0, restart):
-            tracker, anonymizer = LimitHolderTracker(lambda: claims), EventAnonymizer()
+            tracker, anonymizer = LimitHolderTracker("alpha", lambda: claims), EventAnonymizer()
         named.append(tracker.process_event(event))
         nameless.append(anonymizer.anonymize(named[-1]))
         claims[event.checkout] = QuotaClaim(("alpha",), "cad", 1, (f"cad/{event.client.user}",))

@@ -12,10 +12,12 @@ from licraft.reports.log.log_events import UsageLogReader
 from licraft.reports.model.periods import ReportPeriod
 from licraft.reports.usage_report_builder import UsageReportBuilder
 from licraft.schema.checkouts import Authorization, CheckoutRequest, ClientInfo
+from licraft.schema.demand import hash_checkout_id
 from licraft.schema.events import PoolEvent
 from licraft.schema.policies import PolicyRequest
 from licraft.server.events import denials
 from licraft.server.usage.anonymize import EventAnonymizer
+from licraft.server.usage.limit_holders import LimitHolderTracker
 from licraft.testing import InProcessPool, PriceCode
 
 LIMIT = "- {limit: cad, for: everyone, each: 2}\n"
@@ -133,6 +135,27 @@ async def test_seats_granted_before_a_shortage_count_without_names(wait_s, is_re
         await finish(pool, run_job(pool, "ann", 0, 14.0), run_job(pool, "bob", 0, 14.0), *jobs)
         assert (await report(pool)).enough["100"] == 3
         assert (await report(pool, 0.0, is_anonymous=True)).enough["100"] == 3
+
+
+async def test_a_restarted_server_lists_the_holders_that_it_learns_of_later():
+    """Its first event can come before it has applied the log that has the claims."""
+    async with InProcessPool(1, ttl_s=600.0) as pool:
+        await install(pool, 1, LIMIT)
+        claims = {}
+        tracker = LimitHolderTracker("alpha", lambda: claims)
+        denied = later(1.0, run_job(pool, "ann", 1, 1.0, 0.0))
+        held = asyncio.ensure_future(run_job(pool, "ann", 0, 7.0))
+        await finish(pool, denied)
+        await pool.advance(5.0)
+        events = {
+            each.event.kind: each.event for each in pool.server("alpha").events.events_after(0)
+        }
+        tracker.process_event(events["license"])
+        claims.update(pool.server("alpha").replicated.state.quotas.claims)
+        tracker.process_event(events["server"])
+        (holder,) = tracker.process_event(events["denied"]).limit.holders
+        assert holder.id == hash_checkout_id(events["granted"].checkout)
+        await finish(pool, held)
 
 
 @pytest.mark.parametrize("wait_s", [0.0, 300.0])
