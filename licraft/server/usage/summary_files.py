@@ -4,6 +4,9 @@ Each finished log file has its own summary beside it, such as `usage-000012-2026
 summary depends on nothing but that file, so late events, backfill and restores never outdate it. It
 contains the file's size and checksum, and is ignored unless both match.
 
+It has no names that are not in its file, and is deleted with the file or when names expire in it.
+A report reads the events of a file without a summary, which takes about 6 s per million.
+
 The server imports this module, so it must not import NumPy. `log_parts` computes summaries.
 """
 
