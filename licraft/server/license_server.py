@@ -388,7 +388,7 @@ class LicenseServer:
         """
         self.clients.former_holders.tick()
         self.clients.acquirer.tick()
-        self.seats.borrower.tick()
+        self.seats.borrower.tick(is_idle=self.scheduler.is_idle)
         self.seats.idle_seats.tick()
         if has_lease:
             self.clients.quota_claimer.tick()

@@ -29,6 +29,8 @@ from licraft.server.seats.waiters import Waiter
 _SEARCH_PAUSE_S = 0.05
 _USAGE_HISTORY_LENGTH = 3
 _QUEUES_PER_TICK = 200
+_QUEUES_PER_IDLE_TICK = 10
+"""An idle server has no requests to serve, and whatever makes it owe seats ends its idleness."""
 
 
 class Borrower:
@@ -76,25 +78,26 @@ class Borrower:
             return self._count_former_holders_need(queue, seats) > 0
         return bool(queue.ready)
 
-    def tick(self) -> None:
+    def tick(self, *, is_idle: bool = False) -> None:
         """Record the usage reported with the last lease renewal, and process the feature queues."""
         me = self._grants.state.servers.get(self._context.name)
         if me is not None and not (self._usage_history and self._usage_history[-1] is me.in_use):
             self._usage_history.append(me.in_use)
-        for queue in self._select_queues_to_process():
+        batch_size = _QUEUES_PER_IDLE_TICK if is_idle else _QUEUES_PER_TICK
+        for queue in self._select_queues_to_process(batch_size):
             self._process_queue(queue)
 
-    def _select_queues_to_process(self) -> list[FeatureQueue]:
+    def _select_queues_to_process(self, batch_size: int) -> list[FeatureQueue]:
         """Return the feature queues to process in this tick.
 
         If there are many features, return only the queues with waiting requests or a borrow in
         progress, plus a batch of the others in round-robin order.
         """
         queues = self._grants.queues
-        if len(queues) <= _QUEUES_PER_TICK:
+        if len(queues) <= batch_size:
             return list(queues.values())
         begin = self._next_queue if self._next_queue < len(queues) else 0
-        self._next_queue = end = begin + _QUEUES_PER_TICK
+        self._next_queue = end = begin + batch_size
         return self._grants.wait_queue.busy_queues() + list(islice(queues.values(), begin, end))
 
     def _process_queue(self, queue: FeatureQueue) -> None:

@@ -1,6 +1,7 @@
 """An idle server ticks rarely, and wakes up immediately when something happens."""
 
 from collections import Counter
+from unittest.mock import patch
 
 import pytest
 from support.virtual.scenario_helpers import must_checkout
@@ -48,6 +49,24 @@ async def test_servers_with_seats_in_use_also_tick_rarely():
         ticks = count_ticks(pool)
         await pool.advance(20.0)
         assert 0 < ticks["beta"] <= 100
+
+
+async def test_an_idle_server_visits_few_features_and_still_gives_up_seats_at_once():
+    names = [f"f{number}" for number in range(150)]
+    async with InProcessPool(1) as pool:
+        await pool.install(dict.fromkeys(names, 4))
+        server = pool.server("alpha")
+        for name in names:
+            server.grants.queue(name)
+        await pool.advance(SETTLE_S)
+        ticks, borrower = count_ticks(pool), server.seats.borrower
+        with patch.object(borrower, "_process_queue", wraps=borrower._process_queue) as visits:
+            await pool.advance(20.0)
+        assert visits.call_count <= 10 * ticks["alpha"]
+        assert {call.args[0].feature for call in visits.mock_calls} == set(names)
+        await pool.install(dict.fromkeys(names, 1))
+        await pool.advance(0.5)
+        assert {server.grants.allocation(name) for name in names} == {1}
 
 
 async def test_wait_at_an_idle_server_times_out_on_time():
