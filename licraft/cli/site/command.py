@@ -1,12 +1,10 @@
 """`licraft site`: the command group, and the commands with which a parent changes its sites."""
 
 import re
-from collections.abc import Mapping
-from contextlib import suppress
-from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
 import click
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from licraft.cli.common.ending_checkouts import announce_ending
@@ -36,12 +34,9 @@ from licraft.cli.site.limit_options import (
 from licraft.cli.site.listing import list_, print_site, show
 from licraft.cli.site.site_file import format_site_file, read_ca_certificates
 from licraft.config.addresses import is_loopback
-from licraft.errors import TextError
+from licraft.errors import LicraftError
 from licraft.schema.site_status import SiteView
 from licraft.schema.sites import SITE_NAME_PATTERN, SiteLimitsBody
-
-if TYPE_CHECKING:
-    from licraft.client import Client
 
 _ENDS_WITH_LEASE = "would end with the site's lease"
 
@@ -99,10 +94,13 @@ def add(pool_options: PoolOptions, name: str, changes: LimitChanges) -> None:
         before = next((_limits_of(each) for each in client.sites().sites if each.name == name), {})
         settings = apply_changes(changes, before)
         limits = before | settings.features | ({"": settings.defaults} if settings.defaults else {})
-        exceptions = _list_site_exceptions(client, name, limits)
         make_output_private()
         file = replace(client.add_site(name, settings), ca=ca)
-    pool_options.print_result(file, format_site_file(file))
+        pool_options.print_result(file, format_site_file(file))
+        try:
+            exceptions = client.site(name, exceptions=True).exceptions or []
+        except LicraftError as error:  # The command has succeeded, and cannot be repeated.
+            exceptions = [f"could not list what works differently at the site: {error}"]
     for warning in (*find_ineffective_limits(changes, limits, features), *exceptions):
         print_message(warning)
     print_message(
@@ -111,28 +109,6 @@ def add(pool_options: PoolOptions, name: str, changes: LimitChanges) -> None:
     )
     if all(is_loopback(urlsplit(url).hostname or "") for url in file.urls):
         print_message(f"{file.urls[0]} is a local address: on other machines, add --parent URL")
-
-
-def _list_site_exceptions(
-    client: Client, name: str, limits: Mapping[str, SiteLimitsBody]
-) -> list[str]:
-    """Return a line for each way in which the site `name` will differ from its parent."""
-    from licraft.core.licenses.license import CodeStatus
-    from licraft.core.site_records.sites import SiteLimits
-    from licraft.licensing.codes import read_codes_in
-    from licraft.policies.policy import read_policy
-    from licraft.server.sites.license_notes import announce_site
-
-    license = client.license()
-    policy = client.policy()
-    usable = {c.id for c in license.codes if c.status in (CodeStatus.VALID, CodeStatus.NOT_STARTED)}
-    codes = [code for code in read_codes_in(license.text) if code.id in usable]
-    own = {key: SiteLimits(each.floor, each.cap, each.lease) for key, each in limits.items()}
-    rules = None
-    if policy.number:
-        with suppress(TextError):  # A newer release wrote it.
-            rules = read_policy(policy.text)
-    return announce_site(codes, rules, name, own)
 
 
 def _limits_of(site_view: SiteView) -> dict[str, SiteLimitsBody]:
@@ -158,19 +134,15 @@ def set_(pool_options: PoolOptions, name: str, changes: LimitChanges) -> None:
     if not changes:
         raise click.UsageError("nothing to change: give --floor, --cap or --lease")
     with pool_options.create_client() as client:
-        before = _limits_of(client.site(name))
-        known = _list_site_exceptions(client, name, before)
-        settings = apply_changes(changes, before)
+        before = client.site(name, exceptions=True)
+        settings = apply_changes(changes, _limits_of(before))
         index = client.set_site_limits(name, settings).index
         with after_change("the limits are changed"):
-            found = client.site(name, index)
+            found = client.site(name, index, exceptions=True)
             features = client.features()
-            limits = _limits_of(found)
-            new = [
-                line for line in _list_site_exceptions(client, name, limits) if line not in known
-            ]
-    print_site(pool_options, found)
-    for warning in (*find_ineffective_limits(changes, limits, features), *new):
+    new = [line for line in found.exceptions or () if line not in (before.exceptions or ())]
+    print_site(pool_options, replace(found, exceptions=UNSET))
+    for warning in (*find_ineffective_limits(changes, _limits_of(found), features), *new):
         print_message(warning)
 
 

@@ -10,6 +10,7 @@ from licraft.client.admin.base import (
     build_path,
     make_blocking,
     with_log_index,
+    with_query,
 )
 from licraft.client.typing_compat import (
     ParentView,
@@ -30,11 +31,18 @@ class AsyncSiteMethods(AsyncMethodsBase):
 
         return await self._send_request("GET", with_log_index("/v1/sites", index), SiteList)
 
-    async def site(self, name: str, index: int = 0) -> SiteView:
-        """Return the state, seats and limits of one of this pool's sites."""
+    async def site(self, name: str, index: int = 0, *, exceptions: bool = False) -> SiteView:
+        """Return the state, seats and limits of one of this pool's sites.
+
+        `exceptions` adds the ways in which the site differs from this pool.
+        """
         from licraft.schema.site_status import SiteView
 
-        path = with_log_index(build_path("sites", name), index)
+        query = {
+            "index": str(index) if index else None,
+            "exceptions": "true" if exceptions else None,
+        }
+        path = with_query(build_path("sites", name), **query)
         return await self._send_request("GET", path, SiteView)
 
     async def add_site(self, name: str, settings: SiteSettings | None = None) -> SiteFile:

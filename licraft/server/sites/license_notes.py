@@ -66,11 +66,15 @@ def announce_codes(
 
 
 def announce_site(
-    codes: Sequence[LicenseCode], policy: Policy | None, name: str, limits: Mapping[str, SiteLimits]
+    state: PoolState, policy: Policy, name: str, limits: Mapping[str, SiteLimits]
 ) -> list[str]:
-    """Return a line for each way in which the site `name` differs from its parent."""
+    """Return a line for each way in which the site `name` differs from its parent.
+
+    This may run in a thread.
+    """
+    codes = _list_usable(state, state.license)
     lines = announce_codes(codes, {name: limits})
-    lines += announce_policy(policy, [name]) if policy else []
+    lines += announce_policy(policy, [name])
     counted = Counter(code.feature for code in codes if not code.price)
     mixed = [resolve_limits(limits, feature) for feature, count in counted.items() if count > 1]
     general = {
@@ -86,13 +90,6 @@ def announce_site(
     }
     lines = [line for line in lines if not line.endswith(SiteException.NOT_COUNTED.value)]
     return lines + [each.announce("", [name]) for each, applies in general.items() if applies]
-
-
-def announce_existing_site(
-    state: PoolState, policy: Policy, name: str, limits: Mapping[str, SiteLimits]
-) -> list[str]:
-    """Return the lines of `announce_site` for the installed license. This may run in a thread."""
-    return announce_site(_list_usable(state, state.license), policy, name, limits)
 
 
 def _list_usable(state: PoolState, file: LicenseFile) -> list[LicenseCode]:

@@ -28,7 +28,7 @@ from licraft.server.admin.views.seat_counter import MAX_RULES_LISTED, SeatCounte
 from licraft.server.checkout.eligibility.policy_evaluator import PolicyEvaluator
 from licraft.server.context import ServerContext
 from licraft.server.license.leased_seats import LeasedSeats
-from licraft.server.sites.license_notes import announce_existing_site
+from licraft.server.sites.license_notes import announce_site
 from licraft.server.sites.parent.catalog import find_refused_features
 from licraft.server.sites.status import find_parent_state, find_site_state
 from licraft.util.clock import format_known_time, format_timestamp
@@ -95,7 +95,7 @@ class SiteViews:
         view = self.get_site(name)
         if isinstance(view, SiteView):
             view.exceptions = await asyncio.to_thread(
-                announce_existing_site,
+                announce_site,
                 state,
                 self._policy_evaluator.policy,
                 name,
