@@ -247,10 +247,13 @@ TrustedNetwork = Annotated[Network, BeforeValidator(_validate_network)]
 class ConfigSection(BaseModel):
     """Base class for the sections of a configuration file.
 
-    Unknown keys are rejected, and values are not coerced to another type.
+    Unknown keys are rejected, and values are not coerced to another type. A validator is built
+    at its first use, which saves each command the time for those of the sections.
     """
 
-    model_config = ConfigDict(extra="forbid", strict=True, frozen=True, hide_input_in_errors=True)
+    model_config = ConfigDict(
+        extra="forbid", strict=True, frozen=True, hide_input_in_errors=True, defer_build=True
+    )
 
 
 class TlsSettings(ConfigSection):

@@ -17,10 +17,12 @@ from licraft.util.text_input import parse_access_tokens, read_pem, read_text
 from licraft.util.value_parsing import parse_pool_url
 
 
-def read_directory_connection(directory: Path, *, admin: bool) -> PoolConnection:
+def read_directory_connection(
+    directory: Path, *, admin: bool, with_aliases: bool = True
+) -> PoolConnection:
     """Return the connection for administrators or for applications.
 
-    Raises SettingsError or TextError.
+    The aliases are in the certificates, which are slow to read. Raises SettingsError or TextError.
     """
     servers = read_servers(directory)
     settings = servers[0].settings
@@ -30,7 +32,7 @@ def read_directory_connection(directory: Path, *, admin: bool) -> PoolConnection
         if not each.settings.witness
         for url in (not admin and each.settings.client_urls) or [each.settings.own_server_entry.api]
     ]
-    aliases = [url for each in servers for url in read_aliases(each)]
+    aliases = [url for each in servers for url in read_aliases(each)] if with_aliases else []
     if settings.effective_public_url:
         urls, aliases = [settings.effective_public_url], []
     elif not urls:

@@ -58,6 +58,11 @@ def test_a_request_to_the_pool_loads_neither_server_code_nor_large_libraries(poo
     assert not modules & (HEAVY | SERVER | CHECKOUTS)
 
 
+def test_adding_a_site_parses_neither_certificates_nor_the_policy(running_pool):
+    _, modules = run(["site", "add", "lyon", "--dir", running_pool.directory])
+    assert not modules & (SERVER | {"cryptography", "licraft.policies.policy"})
+
+
 def test_lmutil_is_as_lazy_as_licraft(pool):
     shown, modules = run(["lmstat", "-a"], entry="licraft.cli.flexnet.entry_point")
     assert "Users of cad:" in shown

@@ -32,7 +32,7 @@ def admin_directory() -> Path:
     return Path(license_directories()[0]).with_name("admin")
 
 
-def read_source(path: Path) -> PoolConnection:
+def read_source(path: Path, *, with_aliases: bool = True) -> PoolConnection:
     """Read a connection file, or the administrator's connection from a pool directory."""
     if not os.path.isdir(path):
         try:
@@ -45,7 +45,7 @@ def read_source(path: Path) -> PoolConnection:
             raise
     from licraft.provisioning.directory_connection import read_directory_connection
 
-    return read_directory_connection(path, admin=True)
+    return read_directory_connection(path, admin=True, with_aliases=with_aliases)
 
 
 def list_admin_sources() -> list[Path]:

@@ -66,14 +66,14 @@ class PoolFinder:
     def find(self) -> KnownPool | None:
         """Return the connection to use, if any. Raises InvalidRequest if that is ambiguous."""
         if self.source is not None:
-            return _find_named_pool(self.source, admin_first=not self.takes_seats)
+            return self._find_named_pool(self.source)
         if self.urls:
-            known, _ = _list_known_pools(admin_first=not self.takes_seats)
+            known, _ = self._list_known_pools()
             return next(
                 (each for each in known if match_server_urls(each.connection, self.urls)), None
             )
         if self.directory is not None:
-            return KnownPool(self.directory, read_source(self.directory))
+            return self._read_pool(self.directory)
         known = self.list_candidates()
         if known:
             return _choose_pool(known, self._rate, takes_seats=self.takes_seats)
@@ -81,7 +81,7 @@ class PoolFinder:
 
     def list_candidates(self) -> list[KnownPool]:
         """Return the installed connections that the command may use, and report damaged ones."""
-        known, problems = _list_known_pools(admin_first=not self.takes_seats)
+        known, problems = self._list_known_pools()
         if (known or problems) and self._is_token_for_default_server(known):
             return []
         if problems and not known:
@@ -91,6 +91,32 @@ class PoolFinder:
         by_path = {str(each.source): each.connection for each in known}
         allowed = select_for_token(by_path, self.token)
         return [each for each in known if str(each.source) in allowed]
+
+    def _list_known_pools(self) -> tuple[list[KnownPool], list[str]]:
+        """Return the installed connections, best first, and a message for each unusable one."""
+        files, problems = find_connections()
+        clients = [
+            KnownPool(Path(path), each, needs_owner_check(path)) for path, each in files.items()
+        ]
+        admins = []
+        for source in () if os.environ.get(VARIABLE) else list_admin_sources():
+            try:
+                admins.append(self._read_pool(source))
+            except LicraftError as error:
+                problems.append(f"{error}. To forget that pool, delete it from {admin_directory()}")
+        return (clients + admins if self.takes_seats else admins + clients), problems
+
+    def _find_named_pool(self, name: str) -> KnownPool:
+        """Return the connection at the path `name`, or else the installed one of that pool."""
+        if not os.path.exists(name):
+            known, _ = self._list_known_pools()
+            if named := [each for each in known if each.connection.pool == name]:
+                return _require_one_pool(named)
+        return self._read_pool(Path(name))
+
+    def _read_pool(self, source: Path) -> KnownPool:
+        """Aliases serve only to recognize the URLs that the command was given."""
+        return KnownPool(source, read_source(source, with_aliases=bool(self.urls)))
 
     def _is_token_for_default_server(self, known: Sequence[KnownPool]) -> bool:
         """Return whether the given token is for the default server instead of a connection."""
@@ -141,19 +167,6 @@ def _rate_feature(client: Client, feature: str) -> int:
     return {"unknown_feature": _NO_FEATURE, "not_licensed": _NOT_LICENSED}.get(reason, _LICENSED)
 
 
-def _list_known_pools(*, admin_first: bool) -> tuple[list[KnownPool], list[str]]:
-    """Return the installed connections, best first, and a message for each unusable one."""
-    files, problems = find_connections()
-    clients = [KnownPool(Path(path), each, needs_owner_check(path)) for path, each in files.items()]
-    admins = []
-    for source in () if os.environ.get(VARIABLE) else list_admin_sources():
-        try:
-            admins.append(KnownPool(source, read_source(source)))
-        except LicraftError as error:
-            problems.append(f"{error}. To forget that pool, delete it from {admin_directory()}")
-    return (admins + clients if admin_first else clients + admins), problems
-
-
 def _find_deployed_pool(config: Path) -> KnownPool | None:
     """Return the pool of the server on this machine, if this user can read its admin token."""
     if sys.platform == "win32" or not os.access(config, os.R_OK):  # Anyone may create C:\etc.
@@ -168,15 +181,6 @@ def _find_deployed_pool(config: Path) -> KnownPool | None:
             urls = tuple(dict.fromkeys((*own.servers, *others)))
             return KnownPool(directory, structs.replace(own, servers=urls))
     return None
-
-
-def _find_named_pool(name: str, *, admin_first: bool) -> KnownPool:
-    """Return the connection at the path `name`, or else the installed one of the pool `name`."""
-    if not os.path.exists(name):
-        known, _ = _list_known_pools(admin_first=admin_first)
-        if named := [each for each in known if each.connection.pool == name]:
-            return _require_one_pool(named)
-    return KnownPool(Path(name), read_source(Path(name)))
 
 
 def list_distinct_pools(known: Sequence[KnownPool]) -> list[KnownPool]:

@@ -15,10 +15,12 @@ from cryptography.exceptions import InvalidSignature
 from cryptography.hazmat.primitives import serialization
 from cryptography.x509.oid import ExtendedKeyUsageOID
 
+from licraft.cli.common.connection.connection_settings import PoolOptions
 from licraft.cli.init import init
 from licraft.config.loading import load_settings
 from licraft.config.settings import Settings
 from licraft.errors import SettingsError
+from licraft.provisioning.certificate_authority import create_ca, issue_certificate
 from licraft.provisioning.directory_connection import read_directory_connection
 from licraft.provisioning.pool_files import (
     DEFAULT_SERVER_NAMES,
@@ -86,6 +88,18 @@ def test_a_joining_server_uses_http_only_on_loopback_or_on_request(tmp_path, opt
     run(tmp_path, *options.split())
     (settings,) = all_settings(tmp_path).values()
     assert needs_https(tmp_path, PlannedServer("b", host, 1, 2), settings.servers) == https
+
+
+def test_a_command_recognizes_a_server_by_another_name_in_its_certificate(tmp_path):
+    run(tmp_path / "pool", "--https", "--server=a=a.example:1:2")
+    names = [x509.DNSName("old.example")]
+    issued = issue_certificate(
+        create_ca("pool", NOW), "a", "a.example", NOW, https=True, extra_names=names
+    )
+    all_settings(tmp_path / "pool")["a"].api.tls.cert.write_text(issued.cert)
+    options = PoolOptions(("http://old.example:1",), False, None)
+    options.source = str(tmp_path / "pool")
+    assert options.urls == ("https://old.example:1",)
 
 
 def test_witness_gets_the_setting_and_is_not_suggested_to_clients(tmp_path):
