@@ -25,7 +25,7 @@ _WEB_UI_INTERVALS_S = {
     "/v1/authorizations?limit=200": 0.4,
     "/v1/sites": 5.0,
     "/v1/denials": 10.0,
-    "/v1/history?hours=2": 20.0,
+    "/v1/history?hours=2": 60.0,
     "/v1/me": 30.0,
 }
 _SCRAPE_S = 15.0

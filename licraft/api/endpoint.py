@@ -35,6 +35,7 @@ from licraft.server.license_server import LicenseServer
 log = logging.getLogger(__name__)
 
 _NO_PARAMETERS: Final[Mapping[str, str]] = {}
+_CHANGES_BY_USERS: Final = ("release", "make_release")
 
 
 PendingResponse = Coroutine[Any, Any, Response]
@@ -51,7 +52,9 @@ class Endpoint:
         self._audience = route.audience
         self._is_open = route.access is AccessLevel.OPEN
         self._is_for_clients = route.access is AccessLevel.ANY
-        self._is_change = route.access is AccessLevel.ADMIN and route.method != "GET"
+        self._is_change = route.method != "GET" and (
+            route.access is AccessLevel.ADMIN or route.name in _CHANGES_BY_USERS
+        )
         handler = wrap_with_etag(route)
         self._handler: RouteHandler = (
             ConcurrencyLimit(handler) if route.method == "GET" else handler
@@ -132,8 +135,12 @@ class Endpoint:
         if self.route.access is AccessLevel.ADMIN and isinstance(caller, Caller):
             REQUESTER.set(describe_requester(caller, user, address))
         if self._is_change:  # For a handler that finishes at once. See `_await_response`.
-            self._server.admin.shared_status.invalidate()
+            self._invalidate_shared_views()
         return None
+
+    def _invalidate_shared_views(self) -> None:
+        self._server.admin.shared_status.invalidate()
+        self._server.admin.feature_changes.invalidate()
 
     def handle(
         self, body: bytes, path: Mapping[str, str] = _NO_PARAMETERS, query: bytes = b""
@@ -193,7 +200,7 @@ class Endpoint:
             return self._exception_to_response(error)
         finally:
             if self._is_change:
-                self._server.admin.shared_status.invalidate()
+                self._invalidate_shared_views()
 
     def _exception_to_response(self, error: Exception) -> Response:
         """Convert an exception from the route's handler to an HTTP error response.

@@ -13,6 +13,9 @@ import { readTextFile } from "./text-files.js";
 const FILTER_ABOVE = 10;
 /** The server sends this for a time that would reveal past use. */
 const HIDDEN = "hidden";
+const POLL_MS = 5000;
+/** Polling slows down with the number of users: 3,000 take a server 30 ms, and are polled every 30 s. */
+const POLL_PER_USER_MS = 10;
 
 const pathOf = (feature) => `v1/features/${encodeURIComponent(feature)}/named-users`;
 const assign = (feature, user) => apiRequest(pathOf(feature), { method: "POST", body: { user } });
@@ -23,7 +26,9 @@ export const formatPlaces = ({ assigned, limit }) => `${formatNumber(assigned)} 
 export function NamedUsers({ seats: { feature, named_users: places } }) {
   const [sort, setSort] = useState("user");
   const [search, setSearch] = useState("");
-  const resource = useResource(pathOf(feature), ({ kind }) => kind === "administration" || kind === "license");
+  const resource = useResource(pathOf(feature), ({ kind }) => kind === "administration" || kind === "license", {
+    intervalMs: Math.max(POLL_MS, POLL_PER_USER_MS * places.assigned),
+  });
   const { users = [], reassign_after: waitS } = resource.result ?? {};
   const rows = useMemo(
     () => users.filter(({ user }) => user.includes(search.trim().toLowerCase().normalize())).map((each) => ({ ...each, id: each.user })),

@@ -10,20 +10,36 @@ import { html } from "./library.js";
 import { LoadStatus, useResource } from "./polling.js";
 import { describeSeats, needsSuffix } from "./products.js";
 import { queryWithSites, siteSuffix, UnreachedSites } from "./site-coverage.js";
+import { pool } from "./state.js";
+import { live, subscribe } from "./stream.js";
 import { useWaitEstimate } from "./wait-estimate.js";
 import { competesForSeats, waitReason } from "./wait-reasons.js";
 
 /** Poll frequently: a client that gives up causes no event, and it may have been next in the queue. */
 const POLL_MS = 2000;
+/** A request that joins an empty queue causes a `waiting` event, unless it waits at a site. */
+const EMPTY_POLL_MS = 5000;
+/** A response this soon after the event may still be from before it, because servers cache the queue. */
+const RECENT_WAIT_MS = 5000;
 const KINDS = ["waiting", "granted", "denied", "administration"];
 
+let waitedAt = -Infinity;
+subscribe((events) => {
+  if (events.some(({ kind }) => kind === "waiting")) waitedAt = performance.now();
+});
+
+const staysEmpty = (queue) =>
+  queue?.total === 0 && !queue.silent?.length && live.peek() && !pool.peek().sites && performance.now() - waitedAt > RECENT_WAIT_MS;
+
 /** Poll the queue of one feature, or the requests for all features that match a `filter`. */
-export const useQueue = (feature, filter) =>
-  useResource(
+export function useQueue(feature, filter) {
+  const resource = useResource(
     `v1/queue?${queryWithSites(feature ? { feature } : filter)}`,
-    ({ kind }) => KINDS.includes(kind),
-    { intervalMs: POLL_MS, ...(feature && { load: (path) => loadOwnQueue(path, feature) }) },
+    ({ kind }) => KINDS.includes(kind) && !staysEmpty(resource.result),
+    { intervalMs: (queue) => (staysEmpty(queue) ? EMPTY_POLL_MS : POLL_MS), ...(feature && { load: (path) => loadOwnQueue(path, feature) }) },
   );
+  return resource;
+}
 
 /** Load a feature's queue, without the places that requests for it have in the queues for units. */
 async function loadOwnQueue(path, feature) {

@@ -6,10 +6,13 @@ import { now, sleep } from "./clock.js";
 import { batch, computed, effect, signal } from "./library.js";
 
 const POLL_MS = 1000;
+/** A server shares the status for 0.2 s and the features for 1 s, so both are at most 2 s old. */
+const CALM_STATUS_POLL_MS = 1800;
 const UNREACHABLE_AFTER_MS = 3000;
 const SLEEP_GAP_MS = 10_000;
 const ROLE_MS = 30_000;
-const HISTORY_MS = 20_000;
+/** A server adds a sample to its history once a minute. */
+const HISTORY_MS = 60_000;
 /** Polling slows down with the number of features: 4,000 take a server 0.1 s, and are polled every 4 s. */
 const POLL_PER_FEATURE_MS = 1;
 const HISTORY_PER_FEATURE_MS = 60;
@@ -89,10 +92,12 @@ export const canGrant = computed(
   () => Boolean(pool.value?.leader) || pool.value?.state === "serving",
 );
 
+const isCalm = () => pool.value?.state === "serving" && pool.value.servers.every(({ state, heard }) => state === "up" && heard !== false);
+
 /** Start polling the pool's state, until the tab is closed. */
 export function startPolling() {
   poll(loadRole, () => (canView() ? ROLE_MS : 2 * POLL_MS), { due: () => true });
-  poll(loadPool, () => POLL_MS, { old: unreachableSince });
+  poll(loadPool, () => (isCalm() ? CALM_STATUS_POLL_MS : POLL_MS), { old: unreachableSince });
   poll(refreshFeatures, () => Math.max(POLL_MS, POLL_PER_FEATURE_MS * featureNames.value.length), {
     old: featuresStaleSince,
   });

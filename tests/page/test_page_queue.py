@@ -1,6 +1,7 @@
 """The web UI shows each waiting request with its position and reason, to guests as well."""
 
 import re
+import time
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -18,6 +19,20 @@ from playwright.sync_api import expect
 pytestmark = pytest.mark.gate
 
 POLICY = "number: 1\nrules:\n- limit: cad\n  for: bob\n  each: 4\n"
+
+
+def test_checkouts_do_not_reload_an_empty_queue(open_ui, pool):
+    page = open_ui("#/feature/cad")
+    pool.grant("alpha", "sim", client={"user": "first"})
+    expect(page.locator(".events")).to_contain_text("first")
+    urls = []
+    page.on("request", lambda request: urls.append(request.url))
+    began_s = time.monotonic()
+    for user in ("second", "third", "fourth"):
+        pool.grant("alpha", "sim", client={"user": user})
+        expect(page.locator(".events")).to_contain_text(user)
+        page.wait_for_timeout(500)  # A reload would follow the event after 400 ms.
+    assert sum("/v1/queue" in url for url in urls) <= 1 + (time.monotonic() - began_s) // 5
 
 
 @pytest.mark.browser_errors(OUTAGE)

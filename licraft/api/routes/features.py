@@ -100,7 +100,7 @@ ROUTES: tuple[Route, ...] = (
         access=AccessLevel.ANY,
         summary="List the features that have changed since an earlier response",
         details="The first response, and the first from another server, has all features. The "
-        "data is cached for up to 0.5 s.",
+        "data is cached for up to 1 s, or until an administrator's change.",
         handler=wrap_with_site_refresh(
             lambda server, _, parameters: server.admin.feature_changes.changes_since(
                 parameters.get("since", ""), int(parameters.get("index", "0"))

@@ -234,7 +234,7 @@ class FakeLicenseServer:
             ),
             pool_held=MagicMock(),
             shared_status=SimpleNamespace(get=lambda: self.pool_status(), invalidate=lambda: None),
-            feature_changes=stub_component(changes_since=FeatureChanges),
+            feature_changes=stub_component(changes_since=FeatureChanges, invalidate=FeatureChanges),
             administrators=stub_component(
                 list_administrators=AdministratorList, add=AdministratorToken
             ),

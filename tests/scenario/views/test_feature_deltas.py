@@ -1,6 +1,9 @@
 """A client that merges feature deltas ends up with the same list as a full listing."""
 
+import asyncio
+
 from msgspec.structs import replace
+from support.virtual.api_administrator import Administrator
 from support.virtual.scenario_helpers import must_checkout
 
 from licraft.testing import InProcessPool
@@ -34,6 +37,40 @@ async def test_only_changed_features_are_returned():
         assert [replace(merged[name], index=0) for name in sorted(merged)] == [
             replace(view, index=0) for view in whole
         ]
+
+
+async def test_the_shared_list_is_at_most_a_second_old_and_shows_a_change_at_once(pool):
+    async with pool:
+        await pool.install({"cad": 9})
+        await pool.advance(3.0)
+        ann = Administrator(pool, "alpha", "ann")
+
+        async def read_in_use():
+            (view,) = (await ann.send("GET /v1/feature-changes")).body["features"]
+            return view["in_use"]
+
+        assert await read_in_use() == 0
+        await must_checkout(pool, "alpha")
+        assert await read_in_use() == 0
+        await pool.advance(1.01)
+        assert await read_in_use() == 1
+        (held,) = (await ann.send("GET /v1/authorizations")).body["authorizations"]
+        assert (await ann.send(f"DELETE /v1/authorizations/{held['id']}")).status < 300
+        assert await read_in_use() == 0
+
+
+async def test_a_change_during_a_refresh_is_not_lost(pool):
+    async with pool:
+        await pool.install({"cad": 9} | {f"f{number}": 3 for number in range(120)})
+        await pool.advance(3.0)
+        feed = pool.server("alpha").admin.feature_changes
+        refresh = asyncio.create_task(feed.changes_since(""))
+        await asyncio.sleep(0)  # The refresh has listed the first batch of features.
+        await must_checkout(pool, "alpha")
+        feed.invalidate()
+        before = await refresh
+        assert before.features[0].in_use == 0
+        assert [view.in_use for view in (await feed.changes_since(before.cursor)).features] == [1]
 
 
 async def test_cursor_from_another_server_or_incarnation_gets_a_full_listing():

@@ -4,6 +4,7 @@ none.
 
 import asyncio
 from contextlib import aclosing
+from itertools import cycle, islice
 
 import msgspec
 import pytest
@@ -14,6 +15,7 @@ from licraft.client.admin.events import EventReader
 from licraft.schema.events import EventKind, PoolEvent
 from licraft.server.admin.views import event_subscriptions
 from licraft.server.events import stream
+from licraft.testing import run_virtual
 from licraft.util.clock import SystemClock
 
 
@@ -62,6 +64,29 @@ async def test_reader_misses_nothing_wherever_its_connection_breaks():
         seen = [event.id for event in reader.feed(greeting + batch[:length])]
         rest, _ = await read(events, {"Last-Event-ID": reader.last_event_id})
         assert list(dict.fromkeys(seen + rest)) == ids, batch[:length]
+
+
+@pytest.mark.parametrize(("subscribers", "writes"), [(1, 20), (200, 5), (600, 5)])
+def test_many_subscribers_get_all_events_in_fewer_writes(subscribers, writes):
+    async def receive():
+        events = stream.EventStream("alpha", SystemClock())
+        subscriptions = event_subscriptions.EventSubscriptions(events, lambda: events.count > 40)
+        categories = islice(cycle(event_subscriptions.SubscriberCategory), subscribers)
+
+        async def follow(category):
+            reader, parts = EventReader(), subscriptions.subscribe({}, audience=category)
+            return [reader.feed(part) async for part in parts][1:]
+
+        followers = asyncio.gather(*map(follow, categories))
+        await asyncio.sleep(0.05)  # All have subscribed. The time is virtual.
+        for _ in range(40):
+            events.emit(EventKind.SERVER)
+            await asyncio.sleep(0.1)
+        events.emit(EventKind.SERVER)
+        return (await followers)[-1]
+
+    batches = run_virtual(receive())
+    assert (len(batches), sum(map(len, batches))) == (writes, 40)
 
 
 class Origin:

@@ -25,6 +25,9 @@ MAX_SUBSCRIBERS = 200
 administrators.
 """
 _POLL_INTERVAL_S = 0.2
+_SUBSCRIBERS_PER_INTERVAL = 50
+_MAX_INTERVALS = 4
+"""With many subscribers, each is served less often, and gets more events in one write."""
 _EVENTS_PER_POLL = 100
 """The size of a chunk, which each subscriber that does not read keeps in memory."""
 _KEEPALIVE_S = 15.0
@@ -216,7 +219,10 @@ class EventSubscriptions:
                 elif quiet_s >= _KEEPALIVE_S:
                     quiet_s = 0.0
                     yield b":\n\n"
-                pause_s = _POLL_INTERVAL_S if len(news) < _EVENTS_PER_POLL else 0.0
+                intervals = min(
+                    1 + self._watchers.total() // _SUBSCRIBERS_PER_INTERVAL, _MAX_INTERVALS
+                )
+                pause_s = intervals * _POLL_INTERVAL_S if len(news) < _EVENTS_PER_POLL else 0.0
                 quiet_s += pause_s
                 await asyncio.sleep(pause_s)
         finally:

@@ -8,6 +8,7 @@ number of the last refresh that the caller has seen.
 """
 
 import asyncio
+from itertools import takewhile
 
 from msgspec.structs import replace
 
@@ -16,7 +17,7 @@ from licraft.schema.problems import Problem
 from licraft.server.admin.views.pool_views import PoolViews
 from licraft.server.context import ServerContext
 
-_FRESH_S = 0.5
+_FRESH_S = 1.0
 _BATCH_SIZE = 500
 
 
@@ -31,10 +32,15 @@ class FeatureChangeFeed:
         self._refresh_count = 0
         self._refreshed_s = float("-inf")
         self._index = 0
+        self._invalidations = self._seen_invalidations = 0
         self._features: dict[str, tuple[int, FeatureView | None]] = {}
         """By feature name: the refresh in which it last changed, and its view, or None if it was
-        removed.
+        removed. The latest changes come last.
         """
+
+    def invalidate(self) -> None:
+        """End the cache after a caller's change, also if a refresh is in progress."""
+        self._invalidations += 1
 
     async def changes_since(self, cursor: str, index: int = 0) -> FeatureChanges | Problem:
         """Return the features that changed after `cursor`.
@@ -44,20 +50,23 @@ class FeatureChangeFeed:
         """
         if index and (problem := await self._views.wait_for_index(index)) is not None:
             return problem
+        invalidations = self._invalidations
         async with self._refresh_lock:
-            if self._context.now() - self._refreshed_s >= _FRESH_S or self._index < index:
+            is_old = self._context.now() - self._refreshed_s >= _FRESH_S
+            if is_old or self._index < index or self._seen_invalidations < invalidations:
                 await self._refresh_cache()
         start, _, look = cursor.rpartition(".")
         whole = (
             start != self._cursor_prefix or not look.isdecimal() or int(look) > self._refresh_count
         )
         seen = 0 if whole else int(look)
-        news = {name: view for name, (at, view) in self._features.items() if at > seen}
+        unseen = takewhile(lambda item: item[1][0] > seen, reversed(self._features.items()))
+        news = {name: view for name, (_, view) in unseen}
         return FeatureChanges(
             f"{self._cursor_prefix}.{self._refresh_count}",
             whole,
             [view for name in sorted(news) if (view := news[name]) is not None],
-            [] if whole else [name for name, view in news.items() if view is None],
+            [] if whole else [name for name in sorted(news) if news[name] is None],
             self._index,
         )
 
@@ -68,6 +77,7 @@ class FeatureChangeFeed:
         updated.
         """
         index = self._context.state.index
+        invalidations = self._invalidations
         listed = self._views.list_features()
         views = (listed if isinstance(listed, FeatureList) else await listed).features
         there = {view.feature for view in views}
@@ -81,6 +91,9 @@ class FeatureChangeFeed:
             if not number % _BATCH_SIZE:
                 await asyncio.sleep(0)  # Yield to the event loop so that checkouts are not delayed.
         self._refresh_count += 1
-        self._features.update((name, (self._refresh_count, view)) for name, view in news.items())
+        for name, changed in news.items():
+            self._features.pop(name, None)
+            self._features[name] = self._refresh_count, changed
+        self._seen_invalidations = invalidations
         self._refreshed_s = self._context.now()
         self._index = index
