@@ -29,7 +29,6 @@ from licraft.core.licenses.named_users import MAX_NAMED_USERS
 from licraft.core.prices import Price
 from licraft.errors import LicenseError
 from licraft.licensing.inheritance import (
-    LIMIT_FIELDS,
     check_removals,
     complete_replacement,
     inherited_terms,
@@ -51,7 +50,6 @@ from licraft.licensing.license_models import (
 from licraft.licensing.lint import check_option_value
 from licraft.licensing.pasted_text import PREFIX, SIGNATURE_CHARS, long_dash, readings, split_codes
 from licraft.licensing.prices import (
-    PRICE_FIELDS,
     SEAT_OPTIONS,
     build_price,
     format_price,
@@ -647,15 +645,6 @@ def format_limits(code: LicenseCode | CodeView) -> str:
         code.grace_days is not None and f"grace_days={code.grace_days}",
     ]
     return ", ".join(part for part in parts if part)
-
-
-def find_newer_fields(code: LicenseCode) -> list[str]:
-    """Return the names of the fields for which older servers reject a license code.
-
-    This reads the payload, because those servers also reject a field that is null or false.
-    """
-    payload = json.loads(_extract_payload(code.code))
-    return [name for name in (*LIMIT_FIELDS, *PRICE_FIELDS, *MODEL_FIELDS) if name in payload]
 
 
 def distrust(code: LicenseCode, keys: Iterable[VendorPublicKey]) -> str:

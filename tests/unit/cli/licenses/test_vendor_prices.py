@@ -52,7 +52,7 @@ def test_flags_and_orders_make_the_same_code():
     done = run(f"{SIGN} {BATCH}")
     assert (prices_of(done), read_code(done.stdout, ()).count) == ([BATCH_PRICE], 0)
     assert f"batch at {BATCH_TEXT}, for version 2027" in done.stderr
-    assert "a code with a price can be installed only if all" in done.stderr
+    assert "release of licraft" not in done.stderr, "every supported server installs a price"
     same = {"id": "b", "feature": "batch", "paid_with": "units", "add_up": True, "count": 4}
     same |= {"order": 2, "version": "2027", "expires": "2090-12-31"}
     for price, level in (("1:21,2:42", ["host", "user"]), ("1: 21; 2: 42", "Host, User")):
@@ -181,7 +181,7 @@ def test_a_replacement_names_a_more_generous_price(terms, change):
     run(f"{SELL} {BATCH}")
     same = "--replaces b --feature batch --paid-with units --version 2027 --expires 2090-12-31"
     lines = run(f"{SELL} {same} {terms}").stderr.splitlines()
-    assert [line.partition("wider than b: ")[2] for line in lines[1:-1]] == [change][: bool(change)]
+    assert [line.partition("wider than b: ")[2] for line in lines[1:]] == [change][: bool(change)]
 
 
 def test_the_register_refuses_a_chain_and_warns_of_missing_units(key):

@@ -22,7 +22,6 @@ TERMS = (
     "--max-ttl 5m --no-write-off --grace-days 0"
 )
 LIMITS = "max_ttl=5m, no_write_off, grace_days=0"
-NOTICE = "can be installed only if all of the customer's servers run this release"
 REISSUE = "reissue --key new/vendor.key --old-pub vendor.pub"
 
 pytestmark = pytest.mark.usefixtures("key", "default_register")
@@ -66,7 +65,7 @@ def test_limits_are_signed_shown_and_inherited():
     upgraded = run("upgrade o-1:2091-12-31 --key vendor.key --version 2028 --count 2")
     for done in (sold, renewed, upgraded):
         assert set(limits_of(done)) == {(300, True, 0)}
-        assert done.stderr.count(NOTICE) == 1
+        assert "release of licraft" not in done.stderr, "every supported server installs limits"
     assert LIMITS in run("inspect -", sold.stdout).stdout
     assert LIMITS in Path("sales.csv").read_text("utf-8")
     (shown,) = json.loads(run("inspect - --json", sold.stdout).stdout)["codes"]
@@ -75,9 +74,8 @@ def test_limits_are_signed_shown_and_inherited():
         assert (row["max_ttl"], row["no_write_off"], row["grace_days"]) == (300, True, 0)
 
 
-def test_a_code_without_limits_gets_no_notice_and_no_column():
+def test_a_code_without_limits_gets_no_column():
     sold = run(UNBOUND)
-    assert NOTICE not in sold.stderr
     assert "LIMITS" not in run("inspect -", sold.stdout).stdout
 
 
@@ -92,7 +90,6 @@ def test_orders_set_and_lift_limits(monkeypatch):
     order = {"feature": "cad", "count": 1, "no_write_off": True, "grace_days": 3, "any_pool": True}
     done = run("sign --key vendor.key", json.dumps([order | {"max_ttl": t} for t in ("2m", 45)]))
     assert limits_of(done) == [(120, True, 3), (45, True, 3)]
-    assert done.stderr.count(NOTICE) == 1
     renewal = {"renews": done.stdout.split()[0], "no_write_off": False, "grace_days": 0}
     done = run("sign --key vendor.key", json.dumps(renewal))
     assert limits_of(done) == [(120, False, 0)]
@@ -121,7 +118,7 @@ def test_a_replacement_names_each_term_that_becomes_wider():
     for term in ("starts", "version", "max-ttl", "no-write-off", "option:edition"):
         wider += f" --without {term}"
     wider += " --without option:offline"
-    assert run(wider).stderr.splitlines()[-2].split("; ") == [
+    assert run(wider).stderr.splitlines()[-1].split("; ") == [
         "licraft: wider than o-1: seats 5 -> 6",
         "overdraft 0 -> 1",
         "option edition 'pro' -> not set",
