@@ -40,6 +40,7 @@ _LOSS_MESSAGES = {
     "not_licensed": "the license has expired",
     "unknown_feature": "the pool has no license for this feature any more",
     "no_seats": "the server failed, and the others have no seats left",
+    "not_authorized": "the server no longer knows this checkout",
     "idle": "the seat was idle for too long",
     "time_limit": "the checkout has reached the time limit of the pool's policy",
     "released": "its user released it with `licraft release` or in the web UI",

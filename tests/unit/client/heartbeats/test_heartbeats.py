@@ -420,6 +420,17 @@ def of_another_pool(server: Server):
     server.says = HeartbeatAnswer([lost], listed(99, server))
 
 
+def test_a_seat_that_a_restored_pool_rejects_is_lost_with_an_explanation():
+    async def course(world: World):
+        (hold,) = world.client(world.alpha, pool=[world.alpha])
+        of_another_pool(world.alpha)
+        await until(world, lambda: hold.current_validity().state is SeatState.LOST, world.ttl_s)
+        assert hold.current_validity().reason == "not_authorized"
+        assert hold.current_validity().detail == "the server no longer knows this checkout"
+
+    play(course)
+
+
 def test_another_pool_does_not_end_a_seat():
     """The seat's own server is silent for more than half of its time."""
 
