@@ -13,10 +13,6 @@
 #   model      the manual does not cover the case, or the model is wrong
 
 consistency:
-  - seed: 20271590
-    class: denial
-    fault: Named users block the places of two codes after one has taken their options, and one their key.
-    error: denied with not_licensed for no reason
   - seed: 20271658
     class: denial
     fault: A request waits beside an ended booking's step, after the product's price was replaced by two.
@@ -25,27 +21,11 @@ consistency:
     class: denial
     fault: Holders of a replaced code also block the seats that a reservation for a version leaves free.
     error: denied with limit_reached for no reason
-  - seed: 20272595
-    class: figure
-    fault: The same as seed 34000275.
-    error: wrong assigned in the API
   - seed: 20270226
     class: denial
     fault: An offline seat of a replaced code blocks its edition and its version, which is reserved. `free` rightly
       shows what the pool would grant.
     error: too few free in free
-  - seed: 34000275
-    class: figure
-    fault: A named user has two places after an edition was renewed, sold again and withdrawn again.
-    error: wrong assigned in the API
-  - seed: 34000335
-    class: denial
-    fault: A named user with two programs of a withdrawn version blocks two of that version's places.
-    error: wrong cause not_licensed
-  - seed: 20270104190
-    class: denial
-    fault: A named user who has a place is denied a proof, after two others have lost their code to another vendor key.
-    error: wrong cause not_licensed
   - seed: 20270104979
     class: denial
     fault: An offline seat is not extended after its code was sold again with another option, while all its seats were held.

@@ -97,7 +97,19 @@ def codes_with_a_place(state, claim):
     def is_rival(user, code):
         # Users whose edition is no longer sold get a place of any kind.
         may_have = code.options in user.kinds or not user.kinds <= current
-        return may_have or (user.user in running and code.version > oldest)
+        return (
+            may_have or is_carried(user, code) or (user.user in running and code.version > oldest)
+        )
+
+    def is_carried(user, code):
+        # Users for whom the remaining codes have no place keep their edition under its renewal.
+        earlier = others[: others.index(user)]
+        return bool(code.replaces) and any(
+            sum(kind in each.kinds for each in earlier)
+            >= sum(c.named_users for c in state.seat_codes(feature) if c.options == kind)
+            for kind in user.kinds
+            if kind[0][0] == code.edition
+        )
 
     def has_room(code):
         alike = [c for c in usable if c.options == code.options and c.version >= code.version]

@@ -58,8 +58,8 @@ def reacquire_at_any_price(self, client_request, feature, key):
     return self.find_request(client_request, feature, key, may_level=True)
 
 
-def forget_proved_places(names, request, place):
-    return _has_proved_room(replace(names, keeps_proofs=False), request, place)
+def forget_proved_places(names, request, place, *, keeps_proofs):
+    return _has_proved_room(names, request, place, keeps_proofs=False)
 
 
 def ignore_new_classes(names, request):

@@ -1,8 +1,9 @@
 """Applies `core.counting.combinations` to named places, where the holders are users.
 
 A user counts toward the classes of its places. One who has lost a place in a license change also
-counts toward what it used there, but only while it may still be running that. Claims do not name
-their users, so there are two upper bounds: one counts all such users, and one all such claims.
+counts toward what it used there, but only while it may still be running that. There are two
+upper bounds. One counts all such users. The other counts those that such claims name, and each seat
+of the claims that name nobody.
 """
 
 from collections import Counter
@@ -10,7 +11,14 @@ from collections.abc import Iterable
 
 from licraft.core.counting.combinations import CombinationRoom
 from licraft.core.licenses.license_terms import SeatsByTerms, SeatTerms
-from licraft.core.licenses.named_users import NamedUserList, Place, PlaceClass, PlaceRequest
+from licraft.core.licenses.named_users import (
+    ANY_USER,
+    RUNNING_USERS_SINCE,
+    NamedUserList,
+    Place,
+    PlaceClass,
+    PlaceRequest,
+)
 from licraft.core.licenses.running_terms import COMBINATIONS_SINCE, Holder, RunningTerms
 from licraft.core.pool.state import PoolState
 from licraft.core.product_version import find_latest_covered
@@ -51,21 +59,31 @@ def has_room(state: PoolState, request: PlaceRequest) -> bool:
 
 def _fits(state: PoolState, request: PlaceRequest, place: Place) -> bool:
     names = state.named_users[request.feature]
-    if len(names.classes) < 2:
+    provable = request.provable if place.is_proved and state.version >= RUNNING_USERS_SINCE else ()
+    if len(names.classes) < 2 and not provable:
         return True  # The length of the list is the only limit.
-    if not (place.is_proved or _select_claims(state, request.feature, names.unplaced)):
+    holders = state.quotas.holders.get(request.feature, {})
+    if not (place.is_proved or _select_holders(state, holders, names.unplaced)):
         return True
+    unnamed, running = _split_claims(state, request.feature)
     by_claims, by_users = Counter[Holder](), Counter[Holder]()
     lost = set[Place]()
-    others = Counter((u.classes, u.used) for name, u in names.users.items() if name != request.user)
-    for (classes, used), count in others.items():
-        placed, unplaced = _split_places(names, classes, used, place)
-        lost.update(each for each in unplaced if each.is_proved or each in names.unplaced)
-        for counter, holder in (by_claims, placed), (by_users, placed + _describe(unplaced)):
+    others = Counter(
+        (user.classes, user.used, running.get(name, ()) + running.get(ANY_USER, ()))
+        for name, user in names.users.items()
+        if name != request.user
+    )
+    for (classes, used, runs), count in others.items():
+        placed, unplaced = _split_places(names, classes, used, place, provable)
+        own_lost = [each for each in unplaced if each.is_proved or each in names.unplaced]
+        lost.update(own_lost)
+        in_use = [each for each in own_lost if _select_holders(state, runs, [each])]
+        for counter, more in (by_claims, in_use), (by_users, unplaced):
+            holder = placed + _describe(more)
             counter.update({holder: count} if holder else {})
-    by_claims.update(_select_claims(state, request.feature, lost))
+    by_claims.update({holder: unnamed[holder] for holder in _select_holders(state, unnamed, lost)})
     user = names.users.get(request.user)
-    own = [_split_places(names, user.classes, user.used, place)[0]] if user else []
+    own = [_split_places(names, user.classes, user.used, place, provable)[0]] if user else []
     sold = _list_sold(request.provable if place.is_proved else names.classes)
     first, second = (
         CombinationRoom(request.feature, sold, bound, state.editions)
@@ -80,21 +98,44 @@ def _fits(state: PoolState, request: PlaceRequest, place: Place) -> bool:
 
 
 def _split_places(
-    names: NamedUserList, classes: tuple[int, ...], used: tuple[Place, ...], wanted: Place
+    names: NamedUserList,
+    classes: tuple[int, ...],
+    used: tuple[Place, ...],
+    wanted: Place,
+    provable: tuple[PlaceClass, ...],
 ) -> tuple[Holder, list[Place]]:
     """Return what a user's places count toward, and the used ones that it has lost.
 
-    If the `wanted` place has a proof, only those with a proof of the same key matter.
+    If the `wanted` place has a proof, only those with a proof of the same key matter. They are
+    also lost if only other keys than that of the `provable` classes still sell them.
     """
     held = [names.classes[each] for each in classes]
     rivals = [p for p in used if p.is_proved == wanted.is_proved and p.shares_signer_with(wanted)]
-    served = [place for place in rivals if any(_serves(each, place) for each in held)]
+    served = [
+        place for place in rivals if _serves(held, place) and _serves(provable or held, place)
+    ]
     lost = [place for place in rivals if place not in served]
     return _describe(served) if wanted.is_proved else _describe(held), lost
 
 
-def _select_claims(state: PoolState, feature: str, places: Iterable[Place]) -> dict[Holder, int]:
-    """Return the seats whose programs may have been started with one of these places."""
+def _split_claims(
+    state: PoolState, feature: str
+) -> tuple[dict[Holder, int], dict[str, tuple[Holder, ...]]]:
+    """Return the seats of the claims that name no user, and what each named user runs."""
+    unnamed = Counter(state.quotas.holders.get(feature, {}))
+    running: dict[str, tuple[Holder, ...]] = {}
+    for claim in state.quotas.claims.values():
+        if claim.users and claim.feature == feature:
+            for holder, count in claim.list_holders():
+                unnamed[holder] -= count
+                running |= {name: (*running.get(name, ()), holder) for name in claim.users}
+    return {holder: count for holder, count in unnamed.items() if count}, running
+
+
+def _select_holders(
+    state: PoolState, holders: Iterable[Holder], places: Iterable[Place]
+) -> list[Holder]:
+    """Return the holders whose programs may have been started with one of these places."""
     editions = state.editions
     wanted = {(frozenset(editions.of(place.options)), place.is_proved) for place in places}
 
@@ -102,12 +143,12 @@ def _select_claims(state: PoolState, feature: str, places: Iterable[Place]) -> d
         own, has_proof = editions.of(terms.options), terms.signer is not None
         return any(options.issubset(own) and has_proof >= proved for options, proved in wanted)
 
-    holders = state.quotas.holders.get(feature, {}) if wanted else {}
-    return {holder: count for holder, count in holders.items() if any(map(may_run, holder))}
+    return [holder for holder in holders if any(map(may_run, holder))] if wanted else []
 
 
-def _serves(own: PlaceClass, place: Place) -> bool:
-    return own.options == place.options and reach(own.version) >= reach(place.version)
+def _serves(classes: Iterable[PlaceClass], place: Place) -> bool:
+    versions = (each.version for each in classes if each.options == place.options)
+    return any(reach(version) >= reach(place.version) for version in versions)
 
 
 def _describe(places: Iterable[Place | PlaceClass]) -> Holder:

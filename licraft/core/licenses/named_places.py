@@ -81,8 +81,11 @@ def is_outdated(names: NamedUserList, request: PlaceRequest) -> bool:
     return len(_classes_after(names, names.users[request.user], request)) > len(held)
 
 
-def has_room(names: NamedUserList, request: PlaceRequest) -> bool:
-    """Return whether the user has the requested places, or can take them."""
+def has_room(names: NamedUserList, request: PlaceRequest, *, keeps_proofs: bool = False) -> bool:
+    """Return whether the user has the requested places, or can take them.
+
+    If it `keeps_proofs`, a proved place counts against its signer even if only others sell it.
+    """
     user = names.users.get(request.user, _NEW_USER)
     after = _classes_after(names, user, request)
     more = max(1, len(after)) - (0 if user is _NEW_USER else max(1, len(user.classes)))
@@ -91,7 +94,7 @@ def has_room(names: NamedUserList, request: PlaceRequest) -> bool:
     if len(names.classes) > 1 and not all(_can_enter(names, each, user.classes) for each in after):
         return False
     return all(
-        _has_proved_room(names, request, place)
+        _has_proved_room(names, request, place, keeps_proofs=keeps_proofs)
         if place.is_proved and request.provable != names.classes
         else request.is_proved or _find_class(names.classes, place) is not None
         for place in request.places
@@ -161,20 +164,35 @@ def _find_version_heir(
     return next(filter(has_version, (*sold, *fitting)), place.options)
 
 
+def merge_used_places(names: NamedUserList, editions: Editions) -> None:
+    """Merge a used place that is gone into its successor, if the user has used that one too.
+
+    Both have the same edition, so the next license must not give them a place each.
+    """
+    gone = names.successors.keys() - {each.options for each in names.classes}
+    for name, user in names.users.items() if gone else ():
+        used = {each.options for each in user.used}
+        held = [names.classes[each].options for each in user.classes]
+        _move_places(names, name, gone & used, [new for new in held if new in used], editions)
+
+
 def _remember_moves(names: NamedUserList, sold: Container[str], editions: Editions) -> None:
     """Keep users in the class that has succeeded their own, if their old options are sold again."""
     before = {each.options for each in names.classes}
     revived = {old for old in names.successors if old in sold and old not in before}
     for name, user in names.users.items() if revived else ():
         held = [names.classes[each].options for each in user.classes]
-        moves = {
-            old: new
-            for old in revived
-            for new in held
-            if new in sold and editions.are_same(old, new)
-        }
-        used = (replace(each, options=moves.get(each.options, each.options)) for each in user.used)
-        names.users[name] = replace(user, used=tuple(dict.fromkeys(used)))
+        _move_places(names, name, revived, [new for new in held if new in sold], editions)
+
+
+def _move_places(
+    names: NamedUserList, name: str, gone: Iterable[str], held: list[str], editions: Editions
+) -> None:
+    """Replace the options `gone` in a user's places by those `held` that have the same edition."""
+    user = names.users[name]
+    moves = {old: new for old in gone for new in held if editions.are_same(old, new)}
+    used = (replace(each, options=moves.get(each.options, each.options)) for each in user.used)
+    names.users[name] = replace(user, used=tuple(dict.fromkeys(used)))
 
 
 def redistribute_places(names: NamedUserList) -> None:
@@ -276,7 +294,9 @@ def _can_enter(names: NamedUserList, wanted: int, held: tuple[int, ...]) -> bool
     return True
 
 
-def _has_proved_room(names: NamedUserList, request: PlaceRequest, place: Place) -> bool:
+def _has_proved_room(
+    names: NamedUserList, request: PlaceRequest, place: Place, *, keeps_proofs: bool
+) -> bool:
     """Return whether the trusted signer's own codes have room beside the others with a proof."""
     own = NamedUserList(classes=request.provable, successors=names.successors)
     sold = {each.options for each in request.provable}
@@ -288,7 +308,7 @@ def _has_proved_room(names: NamedUserList, request: PlaceRequest, place: Place) 
             proved = [old for old in user.used if old.is_proved and old.shares_signer_with(place)]
             current = [(old, names.list_current_options(old.options)) for old in proved]
             rivals = [old.unproved for old, options in current if place.options in options]
-            if names.keeps_proofs and all(sold.isdisjoint(options) for _, options in current):
+            if keeps_proofs and all(sold.isdisjoint(options) for _, options in current):
                 rivals = [Place(place.options, old.version) for old in proved]
             if rivals:
                 _reenter(own, (), max(rivals, key=lambda old: reach(old.version)), must_fit=True)

@@ -20,6 +20,10 @@ NAMED_USERS_SINCE = 4
 """The first state version that has these lists."""
 _NFC_SINCE = 5
 """The state version from which both Unicode forms of a name are one user."""
+RUNNING_USERS_SINCE = 9
+"""The first state version in which claims name their users, and a lost place counts only once."""
+ANY_USER = ""
+"""Among the users of a claim, it stands for those of a shared seat who are not known."""
 DEFAULT_REASSIGN_S = 86_400
 """How long after its first use a place can go to someone else, unless the license code says."""
 
@@ -150,7 +154,7 @@ class NamedUserList:
     version_heirs: dict[str, str] = field(default_factory=dict, metadata=added_in_version(7))
     """By `Place.key`: the other options under which a used place keeps its version."""
     keeps_proofs: bool = field(default=False, metadata=added_in_version(7))
-    """Whether a proved place counts against its signer even if only others sell its options."""
+    """Whether the pool has state version 7, from which lost proofs and versions still count."""
     downgraded: dict[str, tuple[str, ...]] = field(
         default_factory=dict, metadata=added_in_version(7)
     )

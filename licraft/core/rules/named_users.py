@@ -17,6 +17,7 @@ from licraft.core.counting import named_combinations, named_versions
 from licraft.core.licenses import named_places
 from licraft.core.licenses.license import CodeStatus, LicenseCode, license_code_statuses
 from licraft.core.licenses.named_users import (
+    RUNNING_USERS_SINCE,
     NamedUser,
     NamedUserList,
     is_valid_user_key,
@@ -188,6 +189,8 @@ def sync_lists_with_license(state: PoolState) -> None:
         has_classes = state.version >= TakePlaces.SINCE
         names.keeps_proofs = state.version >= COVERS_HOLDERS_SINCE
         history = feature if state.version >= REPLACES_SINCE else ""
+        if state.version >= RUNNING_USERS_SINCE:
+            named_places.merge_used_places(names, state.editions)
         named_places.set_classes(names, classes if has_classes else (), state.editions, history)
         named_combinations.record_unplaced(state, feature)
         if not (names.limit or names.users):

@@ -506,6 +506,7 @@ PLAUSIBLE: dict[type[core.Command], Callable[[Scene], core.Command]] = {
         ((id := s.id, s.feature, s.few * s.often, s.keys),),
         s.often,
         products={id: demand.claim} if (demand := s.product_demand) else {},
+        users={s.pick(s.state.quotas.claims, "a"): (s.pick(USERS),)} if s.often else {},
     ),
     site.EndClaims: lambda s: site.EndClaims(s.server.name, (s.id, s.id)),
     RenameClaim: lambda s: RenameClaim(s.server.name, s.pick(s.state.quotas.claims, "a"), s.id),

@@ -88,6 +88,6 @@ def _list_changed_claims(command: commands.Command) -> Collection[str] | None:
         case commands.EndClaims():
             return command.ids
         case commands.RecountClaims(complete=False):
-            return [id for id, *_ in command.checkouts]
+            return [*(id for id, *_ in command.checkouts), *command.users]
         case _:
             return None

@@ -1,0 +1,94 @@
+"""A named user who has lost a place blocks exactly one, and only while the user's programs run."""
+
+from dataclasses import replace
+
+import pytest
+from support.virtual.named_users import install, request_for, sign
+
+from licraft.schema.checkouts import Authorization
+from licraft.testing import InProcessPool
+from terms.oracle import Code, Need
+from terms.table import open_world
+
+PRO = Code(2, "pro", 2)
+LOSSES = {
+    "version": (PRO, (replace(PRO, version=1), Code(2, "basic", 2)), Need("basic", 2)),
+    "option": (
+        replace(PRO, support="26"),
+        (replace(PRO, replaces=replace(PRO, support="26")), Code(2, "basic", 2, support="26")),
+        Need("basic", 2),
+    ),
+    "key": (PRO, (replace(PRO, key="B"), Code(2, "basic", 2)), Need("basic", 2, "A")),
+}
+"""The first code, those that replace it, and a request for the term that its users lose."""
+
+
+@pytest.mark.parametrize("second", ["checkout", "offline"])
+@pytest.mark.parametrize("loss", LOSSES)
+async def test_a_user_with_two_programs_blocks_one_place_and_an_idle_user_none(loss, second):
+    old, new, wanted = LOSSES[loss]
+    async with open_world("pool", "named") as w:
+        await w.install((old,))
+        need = Need("pro", 2, "A")
+        assert await w.take(need)
+        assert await (w.take_offline if second == "offline" else w.take)(need)
+        idle = await w.take(need, "amy")
+        await w.pool.checkin(w.pool.leader, idle.token)
+        w.uses.remove(idle)
+        await w.install(new)
+        assert await w.take(wanted, "bob")
+        assert not await w.take(wanted, "cy")
+
+
+@pytest.mark.parametrize("loss", LOSSES)
+async def test_two_running_users_block_two_places(loss):
+    old, new, wanted = LOSSES[loss]
+    async with open_world("pool", "named") as w:
+        await w.install((old,))
+        for user in "ann", "amy":
+            assert await w.take(Need("pro", 2, "A"), user)
+        await w.install(new)
+        assert not await w.take(wanted, "bob")
+
+
+async def renew(pool, server, token):
+    """Return the next token of a seat, whose server may have failed."""
+    confirm = {}
+    for _ in range(20):
+        (result,) = await pool.heartbeat(server, token, confirm=confirm)
+        if result.ttl:
+            return result.token or token
+        confirm = {result.id: result.down_index} if result.status == "confirm" else {}
+        await pool.advance(0.5)
+    raise AssertionError(result)
+
+
+@pytest.mark.parametrize("fails_over", [False, True], ids=["at its server", "after a crash"])
+@pytest.mark.parametrize("loss", ["version", "option"])
+async def test_two_users_who_share_a_seat_block_two_places(loss, fails_over):
+    async with InProcessPool(3) as pool:
+        server, other = (name for name in pool.names if name != pool.leader)
+
+        def sign_places(version, **options):
+            options |= {"share": "host"}
+            return sign(pool, count=9, named_users=2, version=version, options=options)
+
+        support = {"support": "26"} if loss == "option" else {}
+        await install(pool, sign_places("2", edition="pro", **support))
+        seats = [
+            (await pool.checkout(server, request_for(user, version="2")))[1]
+            for user in ("ann", "amy")
+        ]
+        assert seats[0].id == seats[1].id
+        tokens = [seat.token for seat in seats]
+        if fails_over:
+            pool.crash(server)
+        kept = sign_places("2" if support else "1", edition="pro")
+        await install(pool, kept, sign_places("2", edition="basic", **support))
+        for _ in range(8 * fails_over):
+            await pool.advance(pool.ttl_s / 4)
+            tokens = [await renew(pool, other, token) for token in tokens]
+        request = request_for("bob", version="2", options=["edition=basic"])
+        _, response = await pool.checkout(other, request)
+        assert not isinstance(response, Authorization)
+        assert response.cause == "named_users"
