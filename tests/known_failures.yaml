@@ -34,11 +34,6 @@ consistency:
     class: denial
     fault: Holders of a replaced code block both the code with their edition and the code with their version, which a proof needs.
     error: denied with no_seats for no reason
-  - seed: 20270107650
-    class: model
-    fault: A holder of a withdrawn edition counts toward its version, but takes no seat of the only code with that version.
-      No combination of terms is exceeded, but the model also requires a code for each holder.
-    error: granted despite terms
 
 consistency --sites:
   - seed: 20271537

@@ -70,3 +70,51 @@ async def test_a_claim_from_before_a_holder_moved_is_proposed_again():
         terms = ((w.find_terms(BASIC), 9, 0),)
         claim = ProposedClaim("cad", 1, "late", sequence=state.license.sequence, terms=terms)
         assert (await server.proposer.submit(claim.to_command("hq"))).effect is CommandEffect.NONE
+
+
+OLD, MAX = Code(3), Code(2, "max", 2)
+RESTARTS = {
+    "version": (Need(version=2), OLD),
+    "key": (Need(key="A"), Code(3, version=2, key="B")),
+}
+"""What Ann needs of `MAX` once her edition is gone, and the other code, which does not have it."""
+
+
+@pytest.mark.parametrize("is_offline", [False, True], ids=["online", "offline"])
+@pytest.mark.parametrize("is_max_first", [False, True], ids=["max last", "max first"])
+@pytest.mark.parametrize("term", RESTARTS)
+async def test_a_holder_whose_code_is_gone_keeps_a_seat_of_the_only_code_that_would_do(
+    term, is_max_first, is_offline
+):
+    need, other = RESTARTS[term]
+    first, second = (Need("max"), need) if is_max_first else (need, Need("max"))
+    async with open_world("pool") as w:
+        await w.install((Code(2, "pro", 2),))
+        ann = await w.take(need)
+        await w.install((other, MAX))
+        assert await w.take(first, "bob")
+        take = w.take_offline if is_offline else w.take
+        assert not await take(Need("max"), user="cy")
+        assert not await w.take(second, "cy")
+        assert await w.take(Need(), "dan", count=3)
+        await w.leave(ann)
+        assert await w.take(second, "cy")
+
+
+async def test_an_offline_seat_is_extended_although_another_holder_could_not_restart_beside_it():
+    async with open_world("pool") as w:
+        await w.install((OLD, Code(1, "pro", 2), only := Code(1, "max", 2, key="")))
+        assert await w.take(Need("pro", 2))
+        bob = await w.take_offline(Need("max"), user="bob")
+        await w.install((OLD, only))
+        assert await w.take_offline(Need("max"), bob)
+
+
+async def test_a_holder_who_blocks_a_code_with_her_option_leaves_others_the_code_with_her_version():
+    async with open_world("pool") as w:
+        await w.install((Code(1, "pro", 2),))
+        assert await w.take(Need("pro", 2))
+        await w.install((Code(3, "pro"), MAX))
+        assert await w.take(Need("max"), "bob")
+        assert not await w.take(Need(version=2), "cy")
+        assert await w.take(Need("max"), "cy")

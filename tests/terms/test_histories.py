@@ -34,7 +34,7 @@ _list_combinations = CombinationRoom.list_combinations
 _fits = named_combinations._fits
 
 
-def keep_free_seats(free, claim, other_claims, editions, old=None):
+def keep_free_seats(free, claim, other_claims, editions, old=None, signed=None):
     return free
 
 
@@ -111,6 +111,11 @@ def test_after_an_ordinary_sale_every_seat_can_be_used_once(holders):
     ]
     assert worlds
     assert all(world.grants for world in worlds)
+
+
+def test_a_carried_holder_at_a_site_blocks_only_one_code():
+    name = "site | version | three codes, support | renew one (early, renews)"
+    ordinary.play(ordinary.list_cells()[name])
 
 
 def test_the_known_denials_name_cells():

@@ -12,6 +12,9 @@ places. `docs/internals/claims.rst` has examples, and `tests/terms/oracle.py` ch
 There is one exception. If a renewal has dropped an option that only older codes still sell, those
 codes keep their seats, provided that the old holder has a seat of the renewal
 (`core.licenses.renewals`).
+
+A new seat must also leave a holder whose options are gone a seat of some code with its version and
+key. Otherwise more programs would run than could all be started again.
 """
 
 from collections import Counter
@@ -21,6 +24,7 @@ from itertools import accumulate, product
 from typing import NamedTuple
 
 from licraft.core.counting.proposed_claim import ProposedClaim
+from licraft.core.counting.seat_matching import Choices, SeatMatching
 from licraft.core.licenses.editions import Editions, EditionsKey
 from licraft.core.licenses.license import UNCOUNTED_SEATS
 from licraft.core.licenses.license_terms import SeatsByTerms, parse_terms
@@ -30,10 +34,14 @@ from licraft.core.product_version import SeatsByVersion, count_too_old_versions
 from licraft.core.product_version import version_coverage_sort_key as reach
 from licraft.core.seats.quota import QuotaClaim, QuotaState
 
+MATCHES_HOLDERS_SINCE = 9
+"""The first state version in which a new seat must leave a code for each holder."""
 _MAX_OPTION_SETS = 256
 """Beyond this many sets of options for one seat, each displaced holder counts toward all."""
 
 _Options = frozenset[str]
+type TermsBySigner = tuple[tuple[str, frozenset[str]], ...]
+"""The keys of the terms that each vendor key has bound to the pool."""
 
 
 class Combinations(NamedTuple):
@@ -174,6 +182,31 @@ class CombinationRoom:
             has = has.difference(*self._find_renewals(seat.options).values())
         missing = frozenset[str]().union(*(options for options, _ in runs)) - has
         return len(missing) + max([newest, *(position for _, position in runs)]) - newest
+
+    def list_choices(self, holder: Holder, signed: TermsBySigner, new: RunningTerms) -> Choices:
+        """Return the terms under which a holder could be started again beside a `new` seat."""
+        runs = self._list_runs(holder)
+        options = frozenset[str]().union(*(options for options, _ in runs))
+        oldest = max(position for _, position in runs)
+        signers = {each.signer for each in holder}
+        if holder in self._displaced and holder != (new,) and self.is_scarce(options):
+            # It already blocks a code with its options. Only a rival must leave it a second one.
+            options = frozenset()
+            oldest = min(oldest, self._sold.find_position(new.version))
+            signers &= {new.signer}
+        options = options.difference(*self._find_renewals(holder[0].options).values())
+        proving = [keys for signer, keys in signed if signer in signers]
+        return tuple(
+            key
+            for key, its, position in self._sold_terms
+            if options <= its and position >= oldest and all(key in keys for keys in proving)
+        )
+
+    @cached_property
+    def _sold_terms(self) -> list[tuple[str, _Options, int]]:
+        terms = {key: parse_terms(key) for key, _ in self._terms}
+        position = self._sold.find_position
+        return [(key, self._options_of(t.options), position(t.version)) for key, t in terms.items()]
 
     def _options_of(self, digest: str) -> _Options:
         if digest not in self._options:
@@ -359,13 +392,13 @@ def limit_combinations(
     other_claims: QuotaState,
     editions: Editions,
     old: QuotaClaim | None = None,
+    signed: TermsBySigner | None = None,
 ) -> list[tuple[str, int]]:
     """Lower the `free` seats under each terms, so that a claim may take any or all of them.
 
-    `old` is the claim that its holders have now, if they move to other terms.
+    `old` is the claim that its holders have now, if they move to other terms. Unless `signed` is
+    None, the other holders keep seats under which they could be started again.
     """
-    if not claim.licensed:
-        return free
     demand = _Demand(
         claim.feature,
         claim.count,
@@ -381,7 +414,8 @@ def limit_combinations(
     )
     holders = tuple(other_claims.holders.get(claim.feature, {}).items())
     own = old.list_holders() if old else ()
-    return list(_limit_combinations(tuple(free), demand, holders, own, EditionsKey(editions)))
+    key = EditionsKey(editions)
+    return list(_limit_combinations(tuple(free), demand, holders, own, key, signed))
 
 
 @lru_cache(maxsize=16)  # All requests of a burst see the same holders, several times each.
@@ -391,11 +425,17 @@ def _limit_combinations(
     other_seats: SeatsByHolder,
     own_seats: SeatsByHolder,
     editions_key: EditionsKey,
+    signed: TermsBySigner | None,
 ) -> list[tuple[str, int]]:
     holders, own, editions = dict(other_seats), dict(own_seats), editions_key.editions
-    rooms = [
-        (CombinationRoom(claim.feature, claim.licensed, holders, editions, dict(claim.held)), own)
-    ]
+    licensed = CombinationRoom(claim.feature, claim.licensed, holders, editions, dict(claim.held))
+    rooms = [(licensed, own)]
+    matching = SeatMatching(claim.licensed)
+    needs = RunningTerms("", claim.version, claim.signer if claim.is_proved else None)
+    for holder, count in other_seats if signed is not None else ():
+        choices = licensed.list_choices(holder, signed or (), needs)
+        if len(choices) < len(claim.licensed):  # The feature's total counts the others.
+            matching.take(choices, count)
     if claim.is_proved:
         rivals, proved = (select_proved(its, claim.signer, claim.foreign) for its in (holders, own))
         room = CombinationRoom(claim.feature, claim.provable, rivals, editions, dict(claim.proved))
@@ -420,6 +460,9 @@ def _limit_combinations(
     found = {}
     for key, count in dict([*whole, *free]).items():
         found[key] = count_room(key, count)
+        if signed is not None and found[key] > 0:
+            new = wanted[key][0]._replace(signer=needs.signer)
+            found[key] = matching.take(licensed.list_choices((new,), signed, new), found[key])
         for room, _ in rooms if found[key] > 0 else ():
             room.add(wanted[key][0], found[key])
     return [(key, found[key]) for key, _ in free]

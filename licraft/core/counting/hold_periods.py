@@ -303,7 +303,7 @@ class _Holding:
             demand = derive_terms_demand(eligible, licensed, provable, foreign)
             if self._state.version < editions.SINCE:  # Superseded codes did not count in full.
                 demand = replace(demand, licensed=licensed)
-            part = ProposedClaim(feature, count, proofs=proofs)
+            part = ProposedClaim(feature, count, self._id, proofs=proofs)
             if self._state.version >= COMBINATIONS_SINCE:
                 part.version = claim.version
                 demand = replace(demand, signer=self._limits.vendor)

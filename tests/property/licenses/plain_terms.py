@@ -2,10 +2,11 @@
 
 from collections import Counter
 from dataclasses import replace
+from itertools import combinations
 
 from licraft.core.counting import admission
 from licraft.core.counting.admission import QuotaKind, make_quota
-from licraft.core.counting.combinations import CombinationRoom, select_proved
+from licraft.core.counting.combinations import MATCHES_HOLDERS_SINCE, CombinationRoom, select_proved
 from licraft.core.licenses.editions import SINCE as EDITIONS_SINCE
 from licraft.core.licenses.license import UNCOUNTED_SEATS
 from licraft.core.licenses.license_terms import parse_terms, take_seats
@@ -158,6 +159,15 @@ def list_unclaimed_terms(state, claim):
     return found
 
 
+def count_unseated(sold, wishes):
+    """By Hall's theorem, that is the worst overload of the terms that some `wishes` depend on."""
+    groups = (group for size in range(len(wishes) + 1) for group in combinations(wishes, size))
+    return max(
+        sum(wishes[each] for each in group) - sum(sold[key] for key in set().union(*group))
+        for group in groups
+    )
+
+
 def limit_combinations(state, free, claim, old):
     if not claim.licensed:
         return free
@@ -183,10 +193,26 @@ def limit_combinations(state, free, claim, old):
             count = min(count, max(0, min(left, default=UNCOUNTED_SEATS)))
         return count
 
+    sold, wishes = dict(claim.licensed), Counter()
+    needs = RunningTerms("", claim.version)
+    for holder, count in holders.items():
+        if len(choices := rooms[0][0].list_choices(holder, (), needs)) < len(sold):
+            wishes[choices] += max(0, count)
+
+    def seat(key, count):
+        before = count_unseated(sold, wishes)
+        choices = rooms[0][0].list_choices(find_wanted(key), (), *find_wanted(key))
+        count -= count_unseated(sold, wishes + Counter({choices: count})) - before
+        wishes[choices] += count
+        return count
+
+    is_matched = state.version >= MATCHES_HOLDERS_SINCE and not (old or claim.succeeds)
     whole = next(([each] for each in free if count_room(*each) >= claim.count), [])
     found = {}
     for key, count in dict([*whole, *free]).items():
         found[key] = count_room(key, count)
+        if is_matched and found[key] > 0:
+            found[key] = seat(key, found[key])
         for room, _ in rooms if found[key] > 0 else ():
             room.add(find_wanted(key)[0], found[key])
     return [(key, found[key]) for key, _ in free]
