@@ -1,11 +1,13 @@
 """Reads the HTTP event stream of a real server."""
 
 import json
+import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 
 import httpx
 
+from support.polling import TIMEOUT_S
 from support.real.processes import ServerPool
 
 
@@ -27,12 +29,17 @@ def stream_lines(
 
 
 def fail_when_idle(lines):
-    """Pass lines on, but fail after 30 s of keep-alives, which defeat the read timeout."""
-    keep_alives = 0
+    """Pass lines on, but fail after waiting for 30 s: keep-alives defeat the read timeout.
+
+    Keep-alives that have piled up while the test did something else take no time to read.
+    """
+    waited_s = 0.0
+    reading_since_s = time.monotonic()
     for line in lines:
-        keep_alives += line == ":"
-        assert keep_alives < 2, "the expected event has not arrived"
+        waited_s += time.monotonic() - reading_since_s
+        assert line != ":" or waited_s < TIMEOUT_S, "the expected event has not arrived"
         yield line
+        reading_since_s = time.monotonic()
 
 
 @contextmanager
