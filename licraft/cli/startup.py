@@ -22,10 +22,8 @@ def speed_up_start(args: list[str]) -> None:
         return
     words = {word.partition("=")[0] for word in args}
     is_short = args[0] not in _EAGER_COMMANDS and words.isdisjoint(_EAGER_ARGUMENTS)
-    if is_short:
-        _postpone_garbage_collection(500_000)
-    elif args[0] == "exec":
-        _postpone_garbage_collection(50_000)  # It keeps its memory for as long as its job runs.
+    # A holder keeps its memory for as long as its job runs, and a machine may have many.
+    _postpone_garbage_collection(50_000 if args[0] in ("exec", "checkout") else 500_000)
     if is_short and sys.version_info >= (3, 15):
         sys.set_lazy_imports_filter(_may_import_lazily)
         sys.set_lazy_imports("all")

@@ -149,8 +149,8 @@ main()
 """
 
 
-@pytest.mark.parametrize(("command", "postponed"), [("free", True), ("run", False)])
-def test_only_the_first_garbage_collection_of_a_short_command_is_postponed(command, postponed):
+@pytest.mark.parametrize("command", ["free", "run"])
+def test_only_the_first_garbage_collection_of_a_command_is_postponed(command):
     words = [sys.executable, "-c", COLLECTOR, command, "--help"]
     done = subprocess.run(words, capture_output=True, text=True, check=True)
-    assert done.stderr == f"{postponed} True\n"
+    assert done.stderr == "True True\n"
