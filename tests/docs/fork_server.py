@@ -20,7 +20,7 @@ import sys
 import time
 from pathlib import Path
 
-_UNFORKED = "exec|run|setup|deploy"
+_UNFORKED = "exec|run|setup"
 _CLONE_NEWNET = 0x40000000  # linux/sched.h
 _SYS_PIDFD_OPEN = 434
 _MAX_BYTES = 1 << 20

@@ -9,28 +9,29 @@ On a host `systemctl` does to licraft what its unit file says: user and group, e
 directory, waiting until the server is ready, starting it again. It does not confine the server, and
 nothing starts at boot. So that a page takes minutes, servers have a short `lease` and `ttl`.
 
-Needs Linux and root. Runs as a program of its own, under the names of those commands.
+Needs Linux and root. Runs as a program of its own, under the names of those commands. A page
+runs them hundreds of times, so they import as little as they can.
 """
 
-import contextlib
-import grp
 import os
-import pwd
-import shlex
-import signal
-import socket
-import subprocess
 import sys
-import threading
 import time
-from collections.abc import Sequence
 from pathlib import Path
+lazy import contextlib
+lazy import grp
+lazy import pwd
+lazy import shlex
+lazy import signal
+lazy import socket
+lazy import subprocess
+lazy import threading
+lazy from collections.abc import Sequence
 
 PLACE = "READERS_HOSTS"
 """The variable that names the folder of a page's hosts."""
 SHORT = {"LICRAFT_LEASE": "2s", "LICRAFT_TTL": "8s"}
 
-_OUTSIDE, _INSIDE = ("ssh", "scp"), ("systemctl", "journalctl")
+_INSIDE = ("systemctl", "journalctl")
 _UNITS = Path("/etc/systemd/system")
 _RUN = Path("/run/licraft-unit")
 _PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
@@ -48,14 +49,17 @@ def impossible() -> str:
 def put_on_path(folder: Path) -> str:
     """Write the commands that reach hosts into `folder`; returns the PATH that finds them first."""
     folder.mkdir()
-    for name in _OUTSIDE:
-        _write_program(folder / name, f"{_this_program()} {name}")
+    _write_program(folder / "scp", f"{_this_program()} scp")
+    (folder / "ssh").write_text(_SSH.replace("THIS_PROGRAM", _this_program()), encoding="utf-8")
+    (folder / "ssh").chmod(0o755)
     return f"{folder}:{os.environ['PATH']}"
 
 
 def _this_program() -> str:
-    # Only the standard library is needed, and a page types hundreds of commands.
-    return f"{shlex.quote(sys.executable)} -S -E {shlex.quote(str(Path(__file__).resolve()))}"
+    # Unlike a script, an imported module has cached bytecode.
+    folder = str(Path(__file__).resolve().parent)
+    program = f"import sys; sys.path.append({folder!r}); import hosts; sys.exit(hosts.main())"
+    return shlex.join([sys.executable, "-I", "-S", "-c", program])
 
 
 def _write_program(path: Path, command: str) -> None:
@@ -65,12 +69,26 @@ def _write_program(path: Path, command: str) -> None:
 
 # --- From outside ---
 
+# Runs a command on a host, as root in its home, with nothing of the caller's environment.
+_SSH = f"""#!/bin/sh
+if [ "$1" = -T ]; then
+    until [ "$1" = -- ]; do shift; done
+    shift
+fi
+host=$1
+shift
+[ -e "${PLACE}/$host.made" ] || THIS_PROGRAM create "$host" || exit
+exec env -i PATH={_PATH} HOME=/root LANG=C.UTF-8 \\
+    {PLACE}="${PLACE}" READER_OF_PAGE="$READER_OF_PAGE" \\
+    nsenter --mount="/proc/$(cat "${PLACE}/keeper")/ns/mnt" \\
+    chroot "${PLACE}/$host/root" sh -c "cd /root && $*"
+"""
 
-def ssh(arguments: Sequence[str]) -> int:
-    """Run a command on a host, as root in its home, with nothing of the caller's environment."""
-    host, *words = arguments[arguments.index("--") + 1 :] if arguments[0] == "-T" else arguments
-    command = f"cd /root && {' '.join(words)}"
-    return _within(["chroot", str(_root(host)), "sh", "-c", command])
+
+def create(arguments: Sequence[str]) -> int:
+    """Create a host, unless it exists."""
+    _root(arguments[0])
+    return 0
 
 
 def scp(arguments: Sequence[str]) -> int:
@@ -257,7 +275,7 @@ def _start(name: str, *, wait: bool) -> int:
             os.chown(each, *_owner(unit))
     with (_RUN / "journal").open("ab") as journal:
         supervisor = subprocess.Popen(
-            [sys.executable, __file__, "supervise", name],
+            [*shlex.split(_this_program()), "supervise", name],
             stdin=subprocess.DEVNULL,
             stdout=journal,
             stderr=journal,
@@ -330,9 +348,7 @@ def supervise(arguments: Sequence[str]) -> int:
     return 0
 
 
-_PROGRAMS = {
-    program.__name__: program for program in (ssh, scp, furnish, systemctl, journalctl, supervise)
-}
-
-if __name__ == "__main__":
-    sys.exit(_PROGRAMS[sys.argv[1]](sys.argv[2:]))
+def main() -> int:
+    """Run the command that the first argument names."""
+    programs = create, scp, furnish, systemctl, journalctl, supervise
+    return {program.__name__: program for program in programs}[sys.argv[1]](sys.argv[2:])

@@ -104,9 +104,9 @@ class Reader:
     def __init__(self, page: str, folder: Path, notes: Path, forking: Path | None = None) -> None:
         """`notes` is a folder for what commands print, which the page does not see.
 
-        `forking` has the `licraft` of `fork_server`, for a page that reaches no other machines.
+        `forking` has the `licraft` of `fork_server`. Commands on other machines are not forked.
         """
-        self._page, self._notes, self._forking = page, notes, forking
+        self._page, self._notes = page, notes
         self.mark = mark_of(notes)
         # Pages are followed in threads, while pytest sets and removes PYTEST_CURRENT_TEST.
         left_out = ("LICRAFT_", "PYTEST_CURRENT_TEST")
@@ -122,6 +122,8 @@ class Reader:
             "CFLAGS": "-O0",  # What a page compiles is ready sooner.
             **dict([self.mark.split("=", 1)]),
         }
+        if forking:
+            self._environ["PATH"] = f"{forking}:{self._environ['PATH']}"
         self._typed: list[_Typed] = []
         self._places = contextlib.ExitStack()
         self._network = Network("")
@@ -146,8 +148,6 @@ class Reader:
         texts = [step.text for step in steps if not isinstance(step, CtrlC)]
         if any(map(_SPEAKS.search, texts)) and (why := hosts.impossible()):
             pytest.skip(why)
-        if self._forking and not any(map(_SPEAKS.search, texts)):
-            self._environ["PATH"] = f"{self._forking}:{self._environ['PATH']}"
         if not self._network.begin:
             self._network = self._places.enter_context(network(texts))
         for step in steps:

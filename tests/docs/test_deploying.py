@@ -17,18 +17,22 @@ EDITED = (
 )
 
 
-def follow(tmp_path, *steps):
-    """Type commands, each with its output and perhaps its exit status."""
-    folder, notes = tmp_path / "my pools", tmp_path / "notes"
-    folder.mkdir()
-    notes.mkdir()
-    with Reader("deploy", folder, notes) as reader:
-        reader.follow([Command(number, *step) for number, step in enumerate(steps)])
+@pytest.fixture
+def follow(tmp_path, forking):
+    """A function that types commands, each with its output and perhaps its exit status."""
+
+    def follow(*steps):
+        folder, notes = tmp_path / "my pools", tmp_path / "notes"
+        folder.mkdir()
+        notes.mkdir()
+        with Reader("deploy", folder, notes, forking) as reader:
+            reader.follow([Command(number, *step) for number, step in enumerate(steps)])
+
+    return follow
 
 
-def test_the_unit_of_a_package_gets_server_yaml_and_no_other_server_is_touched(tmp_path):
+def test_the_unit_of_a_package_gets_server_yaml_and_no_other_server_is_touched(follow):
     follow(
-        tmp_path,
         ("licraft init pool --pool acme --server alpha=10.0.0.11:7700:7800",),
         (f"scp {UNIT} alpha:/etc/systemd/system/licraft.service",),
         (
@@ -95,10 +99,9 @@ def test_the_unit_of_a_package_gets_server_yaml_and_no_other_server_is_touched(t
     )
 
 
-def test_a_machine_that_is_not_reached_holds_up_restarts_but_no_token(tmp_path):
+def test_a_machine_that_is_not_reached_holds_up_restarts_but_no_token(follow):
     servers = " ".join(f"--server {n}=10.0.0.1{at}:7700:7800" for at, n in enumerate("abc", 1))
     follow(
-        tmp_path,
         (f"licraft init pool {servers} && licraft vendor keygen v && cp v/vendor.pub pool",),
         ("licraft deploy c --dir pool --ssh '{name}'", "c: ...serve once more than half..."),
         ("licraft deploy a b --dir pool", "b: updated ...; started\na: updated ...; started"),
@@ -120,7 +123,7 @@ def test_a_machine_that_is_not_reached_holds_up_restarts_but_no_token(tmp_path):
     )
 
 
-def test_uninstall_leaves_the_files_of_others_and_a_stopped_server_is_restored(tmp_path):
+def test_uninstall_leaves_the_files_of_others_and_a_stopped_server_is_restored(follow):
     places = "etc/licraft etc/licraft/licenses etc/systemd/system/licraft.service.d opt/licraft"
     places += " var/lib/licraft var/lib/licraft/usage var/lib/licraft-marker var/lib/licraft-pool"
     # A host starts with this machine's files, which may include container images with licraft.
@@ -160,4 +163,4 @@ def test_uninstall_leaves_the_files_of_others_and_a_stopped_server_is_restored(t
         ("id licraft || find /etc/licraft /var/lib/licraft* -nouser -o -nogroup", "id: ..."),
         ("ls /opt/licraft /var/lib/licraft", "/opt/licraft:\npolicy.yaml\n...\npolicy.yaml\nusage"),
     ]
-    follow(tmp_path, *((f"ssh office '{text}'", output) for text, output in steps))
+    follow(*((f"ssh office '{text}'", output) for text, output in steps))

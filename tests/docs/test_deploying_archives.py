@@ -19,11 +19,16 @@ LEFT_ALONE = "no server was changed"
 OLD_CPU = "licraft: alpha: usage reports cannot run on this machine: ... CPU type to host ..."
 
 
-def follow(tmp_path, *steps):
-    """Type commands, each with its output and perhaps its exit status."""
-    (tmp_path / "notes").mkdir()
-    with Reader("archive", tmp_path, tmp_path / "notes") as reader:
-        reader.follow([Command(number, *step) for number, step in enumerate(steps)])
+@pytest.fixture
+def follow(tmp_path, forking):
+    """A function that types commands, each with its output and perhaps its exit status."""
+
+    def follow(*steps):
+        (tmp_path / "notes").mkdir()
+        with Reader("archive", tmp_path, tmp_path / "notes", forking) as reader:
+            reader.follow([Command(number, *step) for number, step in enumerate(steps)])
+
+    return follow
 
 
 def write_small_archive(top, before="", **changes):
@@ -42,7 +47,7 @@ def deploy(archive):
 
 
 @pytest.mark.gate
-def test_unusable_archives_do_no_harm_and_a_failed_upgrade_is_rolled_back(tmp_path):
+def test_unusable_archives_do_no_harm_and_a_failed_upgrade_is_rolled_back(follow, tmp_path):
     write_small_archive(tmp_path / "good")
     write_small_archive(tmp_path / "next", "# Another build.", report_cpu_flag="future")
     write_small_archive(tmp_path / "foreign", architecture="s390x")
@@ -54,7 +59,6 @@ def test_unusable_archives_do_no_harm_and_a_failed_upgrade_is_rolled_back(tmp_pa
     (tmp_path / "good/ca.key").touch()
     releases = "/opt/licraft/releases"
     follow(
-        tmp_path,
         ("licraft init pool --server alpha=10.0.0.11 && tar -czf good.tar.gz good",),
         (f"ssh alpha 'mkdir {releases} && mount -t tmpfs -o size=1m small {releases}'",),
         (deploy("good"), f"...\n... 1 MB of free space, but needs 100 MB; {LEFT_ALONE}", 3),
@@ -87,14 +91,13 @@ def test_unusable_archives_do_no_harm_and_a_failed_upgrade_is_rolled_back(tmp_pa
 
 
 @pytest.mark.gate
-def test_a_server_on_an_older_python_is_not_stopped_in_vain(tmp_path):
+def test_a_server_on_an_older_python_is_not_stopped_in_vain(follow, tmp_path):
     write_small_archive(tmp_path / "new")
     old = "#!/bin/sh\necho 'licraft, version 1.2.0'\n"
     (tmp_path / "old").write_text(old)
     (tmp_path / "old.conf").write_text("[Service]\nExecStart=\nExecStart=/srv/venv/bin/licraft\n")
     drop_ins = "/etc/systemd/system/licraft.service.d"
     follow(
-        tmp_path,
         ("licraft init pool --server alpha=10.0.0.11 --systemd",),
         ("licraft deploy --dir pool --ssh alpha && ssh alpha cat /run/licraft-unit/server > pid",),
         ("licraft deploy --dir pool --upgrade", "...use --archive FILE...its own Python...", 2),
@@ -112,17 +115,18 @@ def test_a_server_on_an_older_python_is_not_stopped_in_vain(tmp_path):
 
 
 @pytest.mark.gate
-def test_a_pool_of_1_1_is_upgraded_only_after_all_servers_have_stopped(tmp_path):
+def test_a_pool_of_1_1_is_upgraded_only_after_all_servers_have_stopped(follow, tmp_path):
     (source := tmp_path / "source").mkdir()
     install_release("3c3c8051", source)
-    # The service's user cannot read the test's directory, so each host gets a copy.
+    # The service's user can neither read the test's directory nor cache bytecode, so each host gets
+    # a compiled copy.
+    run(sys.executable, "-m", "compileall", "-q", "--invalidation-mode=unchecked-hash", source)
     select = f"export PYTHONPATH=/opt/source:{source} PYTHONSAFEPATH=1"
     write_small_archive(tmp_path / "old", select, version="1.1.0", state_version=7)
     write_small_archive(tmp_path / "new", state_version=LATEST_STATE_VERSION)
     refusal = "licraft: ... runs licraft 1.1.0, so ...: stop all of them and repeat the upgrade..."
     own = "/var/lib/licraft-pool"
     follow(
-        tmp_path,
         ("sh old/bin/licraft init pool --server a=10.0.0.11 --server b=10.0.0.12",),
         ("scp -r source a:/opt/source && scp -r source b:/opt/source",),
         ("licraft deploy --dir pool --ssh '{name}' --archive old",),
@@ -136,13 +140,12 @@ def test_a_pool_of_1_1_is_upgraded_only_after_all_servers_have_stopped(tmp_path)
 
 
 @pytest.mark.soak
-def test_three_servers_are_installed_and_upgraded_while_a_seat_is_held(tmp_path):
+def test_three_servers_are_installed_and_upgraded_while_a_seat_is_held(follow, tmp_path):
     run(sys.executable, "-m", "licraft", "vendor", "keygen", tmp_path / "v")
     build_archive(tmp_path, "--fast", "--vendor-key", tmp_path / "v/vendor.pub")
     servers = " ".join(f"--server {name}=10.0.0.1{at}" for at, name in enumerate("abc", 1))
     job = "sh -c 'touch held; until [ -e finish ]; do sleep 0.2; done'"
     follow(
-        tmp_path,
         ("for host in a b c; do ssh $host rm -r /opt/licraft; done",),
         ("tar -xf licraft-*.tar.gz && mv licraft-*/ old",),
         (f"old/bin/licraft init pool --https {servers}",),
@@ -171,7 +174,9 @@ def test_three_servers_are_installed_and_upgraded_while_a_seat_is_held(tmp_path)
 
 
 @pytest.mark.soak
-def test_a_pool_rolls_from_the_archive_of_1_2_while_seats_are_held(tmp_path, tmp_path_factory):
+def test_a_pool_rolls_from_the_archive_of_1_2_while_seats_are_held(
+    follow, tmp_path, tmp_path_factory
+):
     for version in ("1.2.0", __version__):
         run("tar", "-xf", find_archive(tmp_path_factory.getbasetemp(), version), "-C", tmp_path)
     old, new = (f"licraft-{version}/bin/licraft" for version in ("1.2.0", __version__))
@@ -180,7 +185,6 @@ def test_a_pool_rolls_from_the_archive_of_1_2_while_seats_are_held(tmp_path, tmp
     hold = f"($program exec cad --grace 0 -- {job}; echo $? >> status) &"
     holders = f'{new} holders --json | grep -o \'"id": *"[^"]*\' | sort'
     follow(
-        tmp_path,
         ("for host in a b c; do ssh $host rm -r /opt/licraft; done",),
         (f"{old} vendor keygen v && {old} init pool --https {servers} && cp v/vendor.pub pool",),
         (f"{old} deploy --dir pool --ssh '{{name}}' && {old} connect pool",),
@@ -198,7 +202,7 @@ def test_a_pool_rolls_from_the_archive_of_1_2_while_seats_are_held(tmp_path, tmp
 
 
 @pytest.mark.gate
-def test_a_server_on_this_machine_needs_no_ssh(tmp_path):
+def test_a_server_on_this_machine_needs_no_ssh(follow, tmp_path):
     write_small_archive(tmp_path / "good")
     licraft = f"{sys.executable} -m licraft"
     # The address exists only in a network namespace, which has nothing but loopback.
@@ -209,7 +213,6 @@ def test_a_server_on_this_machine_needs_no_ssh(tmp_path):
         f"{licraft} deploy --dir pool --ssh 'admin@{{host}}' --archive good\n"
     )
     follow(
-        tmp_path,
         ("scp -r good script solo:",),
         ("ssh solo unshare --net sh -e script", "...\nsolo: installed licraft ...; started"),
     )

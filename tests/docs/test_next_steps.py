@@ -15,11 +15,11 @@ _COMMAND = re.compile(r"^ {5}(.*)$", re.MULTILINE)
 
 
 @pytest.mark.parametrize("option", ["", "--https"])
-def test_the_steps_of_a_new_pool_work(tmp_path, option):
+def test_the_steps_of_a_new_pool_work(tmp_path, forking, option):
     folder, notes = tmp_path / "my pools", tmp_path / "notes"
     folder.mkdir()
     notes.mkdir()
-    with Reader("licraft init", folder, notes) as reader:
+    with Reader("licraft init", folder, notes, forking) as reader:
         reader.follow([Command(0, f"licraft init pool --servers 3 {option} > steps")])
         pasted = _COMMAND.findall((folder / "steps").read_text())
         said = {"licraft exec cad --dir pool -- echo it works": "it works"}

@@ -12,7 +12,6 @@ from pathlib import Path
 import pytest
 from support.runner.dates import wait_if_near_midnight
 
-from docs.fork_server import forked_commands
 from docs.page import steps
 from docs.reader import Reader, Untrue
 from docs.started import end_marked, mark_of
@@ -44,16 +43,13 @@ def name_of(page: Path) -> str:
 
 @pytest.fixture(scope="session")
 def tried(
-    request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
+    request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory, forking: Path
 ) -> Iterator[dict[Path, Future[None]]]:
     """All pages that were asked for, some at a time since they mostly wait, the longest first."""
     asked = {item.name for item in request.session.items}
     pages = [page for page in PAGES if f"{PAGE_TEST.__name__}[{name_of(page)}]" in asked]
     pages.sort(key=lambda page: page.read_text("utf-8").count("   $ "), reverse=True)
-    with (
-        forked_commands(tmp_path_factory.mktemp("forks")) as forking,
-        ThreadPoolExecutor(AT_ONCE) as at_once,
-    ):
+    with ThreadPoolExecutor(AT_ONCE) as at_once:
         places = {page: tmp_path_factory.mktemp(page.stem) for page in pages}
         yield {page: at_once.submit(follow, page, its, forking) for page, its in places.items()}
         at_once.shutdown(wait=False, cancel_futures=True)
