@@ -8,6 +8,7 @@ from typing import Literal, TypeVar
 T = TypeVar("T")
 
 TIMEOUT_S = 30.0
+_LONGEST_PAUSE_S = 0.2
 
 
 def wait_for(
@@ -19,18 +20,19 @@ def wait_for(
 ) -> T:
     """Poll `condition` and return its first true value. Raise AssertionError after `within_s`.
 
-    The pauses are short at first, and grow to `poll_s`.
+    The pauses are short at first, and grow to `poll_s`. In a long wait they grow further, to a
+    tenth of its time, because most conditions send requests.
     """
-    deadline_s = time.monotonic() + within_s
+    started_s = time.monotonic()
     pause_s = poll_s / 4
     while True:
         # Read the clock first, so that a process that was stalled looks once more.
-        is_late = time.monotonic() > deadline_s
+        waited_s = time.monotonic() - started_s
         if value := condition():
             return value
-        assert not is_late, f"not within {within_s:g} s: {what}; last: {value!r}"
+        assert waited_s <= within_s, f"not within {within_s:g} s: {what}; last: {value!r}"
         time.sleep(pause_s)
-        pause_s = min(poll_s, 1.2 * pause_s)
+        pause_s = max(min(poll_s, 1.2 * pause_s), min(waited_s / 10, _LONGEST_PAUSE_S))
 
 
 async def until(condition: Callable[[], object], within_s: float = TIMEOUT_S) -> None:
