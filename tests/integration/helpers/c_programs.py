@@ -8,6 +8,7 @@ import threading
 from collections.abc import Iterator
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -19,7 +20,7 @@ from licraft.provisioning.certificate_authority import create_ca, issue_certific
 
 ROOT = Path(__file__).parents[3]
 SOURCES = ROOT / "clients/c"
-STRICT = ["-g", "-O0", "-std=c99", "-Wall", "-Wextra", "-Werror", "-pedantic"]
+STRICT = ["-g1", "-O0", "-std=c99", "-Wall", "-Wextra", "-Werror", "-pedantic"]
 MEMORY = "-fsanitize=address,undefined", "-fno-sanitize-recover=all"
 THREADS = ("-fsanitize=thread",)
 LOAD_CURL_AT_RUNTIME = "-DLICRAFT_LOAD_CURL"
@@ -38,31 +39,39 @@ CLOSE_S = 2.0
 def build(folder: Path, name: str, *flags: str, proofs: str = "openssl") -> Path:
     """Compile a program in `clients/c`. Skip the test if the compiler or a library is missing.
 
-    `proofs` is the cryptography library, or "none".
+    `folder` must be in pytest's base temporary directory, where programs with the same compiler
+    options share the library's object file. `proofs` is the cryptography library, or "none".
     """
-    compiler = shutil.which("cc")
-    if compiler is None:
-        pytest.skip("there is no C compiler")
-    probe = [compiler, *flags, "-x", "c", "-", "-o", str(folder / "probe")]
     header, library = {
         "openssl": ("openssl/evp.h", "-lcrypto"),
         "sodium": ("sodium.h", "-lsodium"),
         "none": ("stdio.h", "-lc"),
     }[proofs]
+    flags = "-D_POSIX_C_SOURCE=200809L", f"-DLICRAFT_{proofs.upper()}", *flags
+    _require_compiler(folder, header, flags)
+    sources = [SOURCES / name]
+    if '#include "../licraft.c"' not in sources[0].read_text("utf-8"):
+        options = sorted(flag for flag in flags if flag.startswith(("-D", "-f")))
+        compile_library = partial(_run_compiler, [*options, "-c", SOURCES / "licraft.c"])
+        sources.append(build_shared(folder.parent, repr(options), compile_library) / "licraft.o")
+    built = folder / Path(name).stem
+    curl = "-ldl" if {LOAD_CURL_AT_RUNTIME, NO_CURL} & {*flags} else "-lcurl"
+    _run_compiler([*flags, *sources, "-o", built, curl, library, "-lpthread"], folder)
+    return built
+
+
+def _require_compiler(folder: Path, header: str, flags: tuple[str, ...]) -> None:
+    if shutil.which("cc") is None:
+        pytest.skip("there is no C compiler")
+    probe = ["cc", *flags, "-x", "c", "-", "-o", str(folder / "probe")]
     program = f"#include <curl/curl.h>\n#include <{header}>\nint main(void) {{ return 0; }}\n"
     if subprocess.run(probe, input=program, **CAPTURE_TEXT).returncode:
         pytest.skip(f"no sanitizers, or no libcurl4-openssl-dev libssl-dev libsodium-dev: {header}")
-    built = folder / Path(name).stem
-    sources = [str(SOURCES / name)]
-    if '#include "../licraft.c"' not in (SOURCES / name).read_text("utf-8"):
-        sources.append(str(SOURCES / "licraft.c"))
-    curl = "-ldl" if {LOAD_CURL_AT_RUNTIME, NO_CURL} & {*flags} else "-lcurl"
-    libraries = [curl, library, "-lpthread"]
-    posix = ["-D_POSIX_C_SOURCE=200809L", f"-DLICRAFT_{proofs.upper()}"]
-    command = [compiler, *STRICT, *posix, *flags, *sources, "-o", str(built), *libraries]
-    done = subprocess.run(command, **CAPTURE_TEXT)
+
+
+def _run_compiler(arguments: list[str | Path], folder: Path) -> None:
+    done = subprocess.run(["cc", *STRICT, *arguments], cwd=folder, **CAPTURE_TEXT)
     assert done.returncode == 0, done.stderr
-    return built
 
 
 def build_once(base: Path, name: str, *flags: str) -> Path:
