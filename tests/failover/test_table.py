@@ -61,6 +61,7 @@ def test_each_known_cause_still_occurs_within_its_bound(cause):
     assert cause in {find_cause(cell) for cell in cells if cell.verdict != "ok"}
 
 
+@pytest.mark.sweep(5)  # Each variant and each fault.
 @pytest.mark.parametrize("fault", ["freeze-follower", "kill-follower", "address"])
 @pytest.mark.parametrize("variant", [name for name in VARIANTS if name != "plain"])
 def test_each_variant_fails_over_in_time(variant, fault):

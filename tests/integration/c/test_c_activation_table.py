@@ -264,6 +264,7 @@ def set_clock_ahead(customer, key, up):
 EVENTS = [renew, upgrade, refund, revive, rename, deactivate, set_clock_behind, set_clock_ahead]
 
 
+@pytest.mark.sweep(20)  # Each key, and each event with the service both up and down.
 @pytest.mark.parametrize("service", ["up", "down"])
 @pytest.mark.parametrize("event", EVENTS)
 @pytest.mark.parametrize("key", KEYS)
