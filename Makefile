@@ -36,9 +36,11 @@ test: .venv/test.stamp
 	@echo "These were the quick tests. .ci/run adds most scenario and process tests, the C client,"
 	@echo "the browser, the manual and upgrades. make soak adds new seeds, chaos runs and mutants."
 
-# What .ci/run adds to `make test` and `make test-compiled`. Property tests get more examples.
+# What .ci/run adds to `make check` and `make test-compiled`. Property tests get more examples.
+# Collecting the modules that only the compiled build runs would take each worker several seconds.
+IGNORE_COMPILED = $(addprefix --ignore=,$(shell grep -rsL 'mark\.plain' --include='test_*.py' $(COMPILED_TESTS)))
 test-gate: .venv/dev.stamp .venv/bin/uv
-	@HYPOTHESIS_PROFILE=ci $(PYTEST) -m "(hypothesis or not quick) and not (compiled or mutant or soak)" $(ARGS)
+	@HYPOTHESIS_PROFILE=ci $(PYTEST) -m "not (static or compiled or mutant or soak)" $(IGNORE_COMPILED) $(ARGS)
 
 # The tests in virtual time, against the compiled modules of a wheel (see setup.py).
 # The directories only save collection time: the marker, set in tests/conftest.py, selects the tests.
@@ -77,12 +79,12 @@ check: .venv/dev.stamp docs
 	$(BIN)/ruff check .
 	$(BIN)/python .ci/typecheck
 	npx --yes @biomejs/biome@2.6.13 lint --error-on-warnings
-	$(BIN)/python -m pytest -q -m "not (gate or soak)" tests/architecture
+	$(BIN)/python -m pytest -q -m static tests/architecture $(ARGS)
 
 # Fill pytest's bytecode cache once. In a new checkout, every worker would compile all tests.
 # Errors are left for the test run to report.
 collect: .venv/dev.stamp
-	@$(BIN)/python -m pytest --collect-only -qq >/dev/null || true
+	@$(BIN)/python -m pytest --collect-only -qq $(IGNORE_COMPILED) >/dev/null || true
 
 # Pin the newest versions that setup.cfg allows, and those of the archive's runtime.
 constraints: .venv/dev.stamp .venv/bin/uv

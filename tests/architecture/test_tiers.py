@@ -36,6 +36,14 @@ def test_soak(): pass
 @pytest.mark.parametrize("seed", range(9))
 def test_sweep(seed): pass
 """
+PLAIN_AND_COMPILED = """
+import pytest
+
+@pytest.mark.plain
+def test_plain(): pass
+
+def test_compiled(): pass
+"""
 SWEPT = ("test_sweep[0]", "test_sweep[4]", "test_sweep[8]")
 
 
@@ -64,11 +72,19 @@ def make(tmp_path):
     ("target", "expected"),
     [
         ("test", {"test_quick", "test_property"}),
-        ("test-gate", {"test_gate", "test_property", "test_new", *SWEPT}),
+        (
+            "test-gate",
+            {"test_quick", "test_gate", "test_property", "test_new", "test_plain", *SWEPT},
+        ),
     ],
 )
 def test_the_list_and_the_markers_select_a_tier(make, tmp_path, target, expected):
     (tmp_path / "tests/test_unlisted.py").write_text("def test_new(): pass")
+    (tmp_path / "tests/architecture").mkdir()
+    (tmp_path / "tests/architecture/test_rules.py").write_text("def test_static(): pass")
+    (tmp_path / "tests/scenario").mkdir()
+    (tmp_path / "tests/scenario/test_wheel.py").write_text("def test_compiled(): pass")
+    (tmp_path / "tests/scenario/test_patches.py").write_text(PLAIN_AND_COMPILED)
     lines = make(target, ONE_OF_EACH).stdout.splitlines()
     assert {line.split("::")[1] for line in lines if line.startswith("PASSED")} == expected
 
@@ -101,6 +117,12 @@ def test_the_quick_list_names_each_module_once():
     modules = read_quick_modules(ROOT)
     assert [name for name in modules if not (ROOT / name).is_file()] == []
     assert len(modules) == len(set(modules))
+
+
+def test_only_test_modules_set_the_marker_plain():
+    """The Makefile searches them for it, and would miss a marker that comes from a helper."""
+    helpers = [path for path in ROOT.glob("tests/**/*.py") if not path.name.startswith("test_")]
+    assert [path for path in helpers if b"mark.plain" in path.read_bytes()] == []
 
 
 def test_one_worker_runs_all_real_time_tests_of_a_file():

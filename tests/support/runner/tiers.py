@@ -10,6 +10,7 @@ COMPILED_DIRECTORIES = tuple(
     f"tests/{name}/" for name in ("scenario", "property", "unit/api", "unit/core", "unit/server")
 )
 """The tests that run against the compiled modules. The Makefile lists the same directories."""
+STATIC_DIRECTORY = "tests/architecture/"
 SWEEP_CASES = 3
 
 
@@ -28,6 +29,8 @@ def mark_tiers(items, root):
             item.add_marker(pytest.mark.quick)
         if item.nodeid.startswith(COMPILED_DIRECTORIES) and markers.isdisjoint(("plain", "mutant")):
             item.add_marker(pytest.mark.compiled)
+        if item.nodeid.startswith(STATIC_DIRECTORY) and markers.isdisjoint(("gate", "soak")):
+            item.add_marker(pytest.mark.static)
 
 
 def _thin_sweeps(items):
