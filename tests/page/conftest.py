@@ -1,4 +1,4 @@
-"""Fixtures that give each test module a browser and a pool."""
+"""Fixtures that give the tests a browser, and each module a pool."""
 
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any
@@ -14,21 +14,27 @@ if TYPE_CHECKING:
     from playwright.sync_api import Browser, Page
 
 
-@pytest.fixture(scope="module")
-def browser_flags() -> tuple[str, ...]:
-    return ()
-
-
-@pytest.fixture(scope="module")
-def browser(browser_flags: tuple[str, ...]) -> Iterator[Browser]:
+@pytest.fixture(scope="package")
+def _shared_browser() -> Iterator[Browser]:
+    """It must not outlive these tests, because Playwright occupies the thread's event loop."""
     if reason := missing():
         pytest.skip(reason)
     from playwright.sync_api import expect
 
     expect.set_options(timeout=EXPECT_TIMEOUT_MS)
-    with chromium(*browser_flags) as started:
+    # The test of DNS rebinding needs a foreign name for the loopback address.
+    with chromium("--host-resolver-rules=MAP evil.example 127.0.0.1") as started:
         BROWSER_ERRORS.watch(started)
         yield started
+
+
+@pytest.fixture(scope="module")
+def browser(_shared_browser: Browser) -> Iterator[Browser]:
+    """The browser, whose pages are closed at the end of the module."""
+    yield _shared_browser
+    for context in _shared_browser.contexts:
+        context.close()
+    BROWSER_ERRORS.take_unexpected(())  # The module's pools may have stopped before its pages.
 
 
 @pytest.fixture(autouse=True)

@@ -107,7 +107,8 @@ def click_buttons(page: Page, *buttons: str) -> None:
 
 def accessibility_problems(page: Page) -> list[Any]:
     """Return axe's serious violations and skipped heading levels, and any horizontal overflow."""
-    page.evaluate(AXE.read_text(encoding="utf-8") + ";null")
+    if not page.evaluate("'axe' in window"):
+        page.evaluate(AXE.read_text(encoding="utf-8") + ";null")
     found = page.evaluate("axe.run().then(result => result.violations)")
     wide = page.evaluate("document.documentElement.scrollWidth > innerWidth")
     return ["the page scrolls horizontally"] * wide + [

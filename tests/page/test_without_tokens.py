@@ -38,12 +38,6 @@ def pool(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServerPool]:
 
 
 @pytest.fixture(scope="module")
-def browser_flags() -> tuple[str, ...]:
-    """Make the browser resolve `evil.example` to the loopback address."""
-    return ("--host-resolver-rules=MAP evil.example 127.0.0.1",)
-
-
-@pytest.fixture(scope="module")
 def website() -> Iterator[str]:
     """The URL of an unrelated website."""
 
