@@ -61,8 +61,16 @@ def python(request, tmp_path_factory):
 
 
 def find_python(base, commit):
-    installed = build_shared(base, commit, partial(install_release, commit))
-    python = ["env", f"PYTHONPATH={installed}", sys.executable, "-P"]
+    def select(directory):
+        return ["env", f"PYTHONPATH={directory}", sys.executable, "-P"]
+
+    def install(directory):
+        install_release(commit, directory)
+        # Cache the bytecode once. The servers of a pool would all compile it at the same time.
+        run(select(directory), "-m", "licraft", "run", "--help")
+
+    installed = build_shared(base, commit, install)
+    python = select(installed)
     assert run(python, "-c", "import licraft; print(licraft.__file__)").startswith(str(installed))
     return python
 

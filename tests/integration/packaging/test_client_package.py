@@ -16,6 +16,8 @@ from pathlib import Path
 import pytest
 from support.real.processes import SHORT_LEASE_S
 
+from licraft import __version__
+
 pytestmark = pytest.mark.gate
 
 pytest_plugins = ["support.real.pool_fixtures"]
@@ -92,31 +94,38 @@ def run(*command: object, cwd: Path = ROOT) -> str:
 
 
 class Environment:
-    """A virtual environment that has nothing but pip."""
+    """An empty virtual environment."""
 
     def __init__(self, place: Path, python: str):
         self.place = place
-        run(python, "-m", "venv", place)
+        run(python, "-m", "venv", "--without-pip", place)
 
     def pip(self, *words: object) -> str:
-        return run(self.place / "bin/python", "-m", "pip", "--disable-pip-version-check", *words)
+        options = "--disable-pip-version-check", "--python", self.place
+        return run(sys.executable, "-m", "pip", *options, *words)
+
+    def add_libraries(self, *words: object) -> None:
+        """Install other projects' packages with uv, which takes a fraction of pip's time."""
+        options = "--system-certs", "--python", self.place
+        run(sys.executable, "-m", "uv", "pip", "install", *options, *words)
 
     def python(self, text: str) -> str:
         return run(self.place / "bin/python", "-c", text, cwd=self.place).strip()
 
     def packages(self) -> set[str]:
         listed = json.loads(self.pip("list", "--format", "json"))
-        return {package["name"] for package in listed} - {"pip", "setuptools"}
+        return {package["name"] for package in listed}
 
 
-@pytest.fixture(name="wheels", scope="module")
-def wheels_fixture(tmp_path_factory):
-    """The wheels of `licraft-client` and of `licraft`."""
-    place = tmp_path_factory.mktemp("wheels")
-    for source in (SOURCE, ROOT):
-        run(sys.executable, "-m", "pip", "wheel", "--no-deps", "-w", place, source)
-    client, whole = sorted(place.glob("*.whl"), key=lambda wheel: "client" not in wheel.name)
-    return client, whole
+def build_wheel(source: Path, place: Path) -> Path:
+    run(sys.executable, "-m", "pip", "wheel", "--no-deps", "-w", place, source)
+    (wheel,) = place.glob("*.whl")
+    return wheel
+
+
+@pytest.fixture(name="client_wheel", scope="module")
+def client_wheel_fixture(tmp_path_factory):
+    return build_wheel(SOURCE, tmp_path_factory.mktemp("wheel"))
 
 
 @pytest.fixture(name="oldest_python")
@@ -130,14 +139,14 @@ def oldest_python_fixture():
 
 
 def test_the_oldest_python_keeps_a_seat_beside_old_frameworks(
-    wheels, oldest_python, make_pool, tmp_path, monkeypatch
+    client_wheel, oldest_python, make_pool, tmp_path, monkeypatch
 ):
     monkeypatch.setenv("LICRAFT_OFFLINE", str(tmp_path / "offline"))
     pool = make_pool({"cad": 5}, servers=3, ttl_s=6.0, lease_s=SHORT_LEASE_S)
     environment = Environment(tmp_path / "venv", oldest_python)
-    environment.pip("install", wheels[0])
+    environment.pip("install", client_wheel)
     assert environment.packages() == {"h11", "licraft-client", "msgspec"}
-    environment.pip("install", "--no-compile", *OLD_FRAMEWORKS)
+    environment.add_libraries(*OLD_FRAMEWORKS)
     environment.pip("check")
     assert environment.python("import fastapi, openai, OpenSSL") == ""
     assert int(environment.python(IMPORT_ALL_SCRIPT)) > 40
@@ -153,7 +162,7 @@ def test_the_oldest_python_keeps_a_seat_beside_old_frameworks(
 def test_the_unit_tests_pass_on_the_oldest_python(oldest_python, tmp_path):
     environment = Environment(tmp_path / "venv", oldest_python)
     packages = "cryptography", "h11", "hypothesis", "msgspec", "pytest"
-    environment.pip("install", "--no-compile", "-c", ROOT / ".ci/constraints.txt", *packages)
+    environment.add_libraries("-c", ROOT / ".ci/constraints.txt", *packages)
     (site,) = environment.place.glob("lib/*/site-packages")
     (site / "source.pth").write_text(f"{ROOT}\n{ROOT / 'tests'}\n")
     modules = [
@@ -167,8 +176,8 @@ def test_the_unit_tests_pass_on_the_oldest_python(oldest_python, tmp_path):
 
 
 @pytest.mark.soak
-def test_full_package_takes_precedence_and_either_package_can_be_removed(wheels, tmp_path):
-    client, whole = wheels
+def test_full_package_takes_precedence_and_either_package_can_be_removed(client_wheel, tmp_path):
+    client, whole = client_wheel, build_wheel(ROOT, tmp_path / "wheel")
     where = "import licraft.client, pathlib; print(pathlib.Path(licraft.__file__).parts[-3])"
     environment = Environment(tmp_path / "venv", sys.executable)
     environment.pip("install", client)
@@ -185,8 +194,8 @@ def test_full_package_takes_precedence_and_either_package_can_be_removed(wheels,
     assert environment.python(where) == "licraft_client"
 
 
-def test_client_wheel_contains_every_module_that_it_imports(wheels):
-    with zipfile.ZipFile(wheels[0]) as wheel:
+def test_client_wheel_contains_every_module_that_it_imports(client_wheel):
+    with zipfile.ZipFile(client_wheel) as wheel:
         texts = {
             name.removeprefix("licraft_client/").removesuffix(".py").removesuffix("/__init__"): (
                 wheel.read(name)
@@ -209,7 +218,7 @@ def runtime_imports(tree: ast.AST) -> Iterator[str]:
         yield from runtime_imports(node)
 
 
-def test_client_wheel_has_the_version_and_license_of_licraft(wheels):
+def test_client_wheel_has_the_version_and_license_of_licraft(client_wheel):
     project = tomllib.loads((SOURCE / "pyproject.toml").read_text())["project"]
-    assert wheels[0].name.split("-")[1] == wheels[1].name.split("-")[1]
+    assert client_wheel.name.split("-")[1] == __version__
     assert project["license"]["text"] == "Apache-2.0"
