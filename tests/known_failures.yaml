@@ -36,10 +36,6 @@ consistency:
     error: denied with no_seats for no reason
 
 consistency --sites:
-  - seed: 20271537
-    class: denial
-    fault: A booking waits at a site, because leveled products with a proof count against both vendor keys.
-    error: left waiting for no reason
   - seed: 20270260
     class: denial
     fault: A job step waits after the license was reduced.
@@ -52,18 +48,14 @@ consistency --sites:
     class: denial
     fault: A request waits at a site beside an offline seat whose code was replaced.
     error: left waiting for no reason
-  - seed: 87
-    class: denial
-    fault: A site is denied a leveled product beside another site's proved one, although the codes of two keys have its units.
-      The leveled claim counts against both keys. Release 1.1 grants it.
-    error: denied with no_seats for no reason
   - seed: 20270105078
     class: denial
     fault: A site's request waits although the codes of two vendor keys have its units, beside an offline seat at the parent.
+      That product's claim names no key, and a lease always needs room for proofs.
     error: left waiting for no reason
   - seed: 20270105898
     class: denial
-    fault: A running seat at a site is denied another version while the parent has no free seat.
+    fault: A running seat at a site is denied a newer version, whose seat another site uses for an older one, in a full pool.
     error: denied with no_seats for no reason
   - seed: 20270106203
     class: denial

@@ -14,6 +14,9 @@ from licraft.core.prices import Price, ProductClaim
 
 MAX_GROUP_MEMBERS = 5_000
 """Every join and every checkin looks at all members."""
+PROVED_BY = " proved by "
+"""In a group's name, this precedes the vendor keys that prove the units of all its members."""
+_KEEPS_SIGNER_SINCE = 9
 
 
 @dataclass(frozen=True)
@@ -75,3 +78,12 @@ def seats_left_in_table(new: ProductClaim, members: Iterable[ProductClaim]) -> i
         return None
     added = (m.seats for m in members if m.feature == new.feature and m.add_up is not None)
     return new.add_up[-1][0] - sum(added)
+
+
+def limit_signer(signer: str, group: str, state_version: int) -> str:
+    """Return the `QuotaClaim.signer` of a checkout in `group`, which is "" if it is not leveled.
+
+    Units pass from one member to another, so they count against every key unless all have this one.
+    """
+    is_common = group.rstrip("+").endswith(PROVED_BY + signer)
+    return signer if not group or (is_common and state_version >= _KEEPS_SIGNER_SINCE) else ""

@@ -342,6 +342,27 @@ def test_holders_move_to_an_older_version_for_a_request(client, count, oldest, i
     assert run.driver.sessions["r4"].status == "running"
 
 
+@pytest.mark.sweep
+@pytest.mark.parametrize(
+    ("owner", "client"), [(BOB, BOB), (BOB, CY), (ANN, BOB)], ids=["one pool", "to site", "at site"]
+)
+@pytest.mark.parametrize("has_heir", [False, True])
+def test_a_group_with_a_proof_counts_only_against_its_own_key(owner, client, has_heir):
+    run = play(
+        install(
+            Code("a", "cad", 1),
+            Code("b", "cad", 2, signer=RESELLER),
+            Code("c", "flow", inf, paid_with="cad", price=1, level=("host",)),
+        ),
+        v.Checkout(0, "r1", owner, {"flow": 1}, proof=VENDOR),
+        *[v.Checkout(0, "r2", owner, {"flow": 1}, proof=VENDOR), v.Checkin(0, "r1")] * has_heir,
+        v.Checkout(0, "own key", CY, {"flow": 1}, proof=VENDOR),
+        v.Checkout(0, "other key", client, {"cad": 2}, proof=RESELLER),
+    )
+    sessions = run.driver.sessions
+    assert (sessions["own key"].status, sessions["other key"].status) == ("denied", "running")
+
+
 def offer_everything(state, offer, held_seats, offered_classes, cap, unrecorded=0, spare=None):
     return +offer
 

@@ -5,7 +5,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import replace
 
 from licraft.core.counting import admission
-from licraft.core.leveling import LevelGroup, price_members
+from licraft.core.leveling import LevelGroup, limit_signer, price_members
 from licraft.core.licenses import editions
 from licraft.core.licenses.license_terms import SeatsByTerms, drop_seats
 from licraft.core.log.commands import ClaimQuota
@@ -105,6 +105,8 @@ def _settle_group(
         heir = _inherit_seats(claims[successor], ended, missing)
         if state.version >= editions.SINCE:
             heir = replace(heir, inherited=_inherit_lots(heir, ended, missing))
+        if signer := limit_signer(max(claim.signer for claim in ended), name, state.version):
+            heir = replace(heir, signer=signer)
         claims[successor] = heir
     for id in reversed(members):
         if missing < 0 and (count := claims[id].count):

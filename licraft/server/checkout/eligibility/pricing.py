@@ -14,7 +14,7 @@ from msgspec import UNSET, structs
 from licraft.core.command_outcomes import DenialCode
 from licraft.core.counting import admission
 from licraft.core.counting.supply import derive_product_demand
-from licraft.core.leveling import make_member
+from licraft.core.leveling import PROVED_BY, make_member
 from licraft.core.licenses.license import CodeStatus
 from licraft.core.licenses.licensed_prices import LicensedPrice, find_current_price
 from licraft.core.pool.state import PoolState
@@ -263,7 +263,7 @@ class Pricing:
         provable = self._proof_signer.provable_seats(feature, vendors)
         seats = self._state.table.features.get(feature)
         has_others = provable.is_partial or (provable.seats and seats and seats.excess_seats)
-        return f" proved by {','.join(provable.signers)}" if has_others else ""
+        return PROVED_BY + ",".join(provable.signers) if has_others else ""
 
     def find_successor(
         self, feature: str, product: Product, vendors: tuple[str, ...]
