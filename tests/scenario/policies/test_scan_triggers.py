@@ -4,10 +4,13 @@ The simulation applies the same oracle to every run.
 """
 
 from contextlib import asynccontextmanager
+from copy import copy
 from functools import partial
+from types import SimpleNamespace
 from unittest.mock import patch
 
 import pytest
+from msgspec.structs import replace
 from support.runner.mutants import Mutant, assert_killed
 from support.virtual.full_scans import compared_with_full_scans
 from support.virtual.scenario_helpers import fate_of
@@ -19,8 +22,10 @@ from licraft.core.log.commands import (
     RecountClaims,
     RenameClaim,
 )
+from licraft.core.seats.pool_held_seats import booked_seats_id
 from licraft.licensing.codes import make_code, read_code
 from licraft.licensing.license_file import write_license_file
+from licraft.schema.bookings import BookingRequest
 from licraft.schema.checkouts import CheckoutRequest, ClientInfo
 from licraft.schema.license_proofs import build_proof_nonce
 from licraft.schema.policies import PolicyRequest
@@ -28,7 +33,9 @@ from licraft.server.checkout.quotas import claim_cache, scan_triggers
 from licraft.server.checkout.quotas.missing_claims import MissingClaimFinder
 from licraft.server.checkout.quotas.quota_claimer import QuotaClaimer
 from licraft.server.checkout.quotas.scan_triggers import SCAN_BATCH_SIZE, ScanBacklog, ScanTriggers
+from licraft.server.seats.tokens import decode_trusted_token
 from licraft.testing import InProcessPool, late, run_virtual
+from licraft.testing.shared_log import COMMITTED, DROPPED
 
 POLICY = "number: 1\nrules: [{limit: cad, for: everyone, each: 2}]"
 ROUND_S = 0.8
@@ -114,6 +121,79 @@ async def outlast_a_cached_claim():
         assert "bob" in server.state.quotas.claims
 
 
+async def end_a_steps_claim():
+    """A booking needs license terms of its own for the seats of a step that has none."""
+    async with settled_pool() as (pool, server, _):
+        editions = [{"edition": name} for name in ("basic", "pro")]
+        await install_codes(pool, *({"count": 2, "feature": "sim", "options": e} for e in editions))
+        ann = ClientInfo(user="ann")
+        await server.book(BookingRequest("job", {"sim": 1}, client=ann))
+        status, step = await pool.checkout(
+            "alpha", CheckoutRequest("sim", booking="job", client=ann)
+        )
+        assert status == 201, step
+        await pool.advance(3)
+        claims, booked = server.state.quotas.claims, booked_seats_id("job", "sim")
+        assert claims[step.id].terms
+        assert not (booked in claims and claims[booked].terms)
+        await server.proposer.submit(EndClaims("alpha", (step.id,)))
+        await pool.advance(ROUND_S)
+        assert booked in claims
+        assert claims[booked].terms
+
+
+async def learn_of_a_sharer_during_a_recount():
+    """A heartbeat can reveal a client of a shared seat, without a command or a ledger change."""
+    async with InProcessPool(2, ttl_s=600.0, tick_s=0.1) as pool:
+        server, shared = pool.server("alpha"), {"feature": "cad", "options": {"share": "user"}}
+        await install_codes(pool, *({"count": 4, "version": each, **shared} for each in "23"))
+        seat = await take(pool, "ann", version="1")
+        withhold = fate_of(RecountClaims, DROPPED)
+        pool.log.fate = lambda name, entry: withhold(name, entry) if name == "beta" else COMMITTED
+        await server.admin.change_handlers.install_policy(PolicyRequest(POLICY))
+        await install_codes(pool, {"count": 2, "version": "1", **shared})
+        await pool.advance(3)
+        assert server.state.table.features["cad"].recount_version
+        assert server.state.quotas.claims["ann"].version == "2"
+        rosters, fields = server.seats.rosters, decode_trusted_token(seat.token)
+        other = replace(fields, needs="3", sharer=replace(fields.sharer, id="other"))
+        token = rosters.reissue_token(server.grants.ledger.get("ann"), other)
+        rosters.add(rosters.by_id["ann"], token)
+        await pool.advance(ROUND_S)
+        assert server.state.quotas.claims["ann"].version == "3"
+
+
+async def give_a_leveled_checkout_a_group():
+    """A leveled checkout without a claim can get one only as a copy of another in its group."""
+    async with settled_pool() as (pool, server, _):
+        price = {"feature": "mesh", "paid_with": "units", "price": 2, "level": "user"}
+        await install_codes(pool, {"feature": "units", "count": 9}, price)
+
+        async def start(id):
+            request = CheckoutRequest("mesh", id=id, client=ClientInfo(id=id, user="ann"))
+            status, seat = await pool.checkout("alpha", request)
+            assert status == 201, seat
+            return seat.id
+
+        first = await start("first")
+        await server.proposer.submit(EndClaims("alpha", (first,)))
+        await pool.advance(3)
+        assert first not in server.state.quotas.claims
+        await start("second")
+        await pool.advance(ROUND_S)
+        assert first in server.state.quotas.claims
+
+
+async def install_codes(pool, *terms):
+    """Add codes to the license."""
+    server = pool.server("alpha")
+    codes = [read_code(make_code(pool.key, **each), [pool.key.public]) for each in terms]
+    license = server.state.license
+    text = write_license_file(None, license.sequence + 1, [*license.codes, *codes])
+    await server.admin.change_handlers.install_license(text, alone=True, force=True)
+    await pool.advance(1)
+
+
 def without_command(kind):
     original = scan_triggers._list_changed_claims
 
@@ -133,6 +213,18 @@ def add_what_fits(self, ids):
 def forget_unused_claims(self, scan=QuotaClaimer._scan_for_stale_claims):
     with patch.object(self.scan_triggers.stale, "add"):
         scan(self)
+
+
+def scan_once_for_a_recount(self, only=None, iter_batches=MissingClaimFinder.iter_batches):
+    finder = copy(self)
+    finder._backlog = SimpleNamespace(add=lambda ids: ids is None or self._backlog.add(ids))
+    return iter_batches(finder, only)
+
+
+def keep_only_cached_claims(self, seat):
+    if self._has_open_cached_claim(seat.id):
+        self._backlog.add([seat.id])
+    return self._find_for_recount(seat)
 
 
 NO_LEDGER = {(ScanTriggers, "on_ledger_changed"): lambda self, batches: None}
@@ -176,6 +268,18 @@ CASES = {
     "a cached claim": (
         outlast_a_cached_claim,
         {(MissingClaimFinder, "_examine"): MissingClaimFinder._find_for_recount},
+    ),
+    "a job step's claim": (
+        end_a_steps_claim,
+        {(scan_triggers, "is_step_checkout"): lambda id: False},
+    ),
+    "a pending recount": (
+        learn_of_a_sharer_during_a_recount,
+        {(MissingClaimFinder, "iter_batches"): scan_once_for_a_recount},
+    ),
+    "a leveled checkout": (
+        give_a_leveled_checkout_a_group,
+        {(MissingClaimFinder, "_examine"): keep_only_cached_claims},
     ),
 }
 
