@@ -1,19 +1,21 @@
-"""Benchmark the CPU time of everyday commands in a large pool, beside another release.
+"""Benchmark the CPU time of everyday use of a large pool, beside another release.
 
 Each installation runs its own server with HTTPS, and gets the same features, holders, rules and
 named users (`support/busy_pool.py`). Runs are interleaved and use cached bytecode. Ratios are to a
 Python program that makes one HTTPS request. Output goes to a pipe, unless the row says otherwise.
 
 The servers are measured first (`support/server_load.py`): idle, beside an empty one, and with 200
-open pages and one checkout a second. --only selects the servers or the commands.
+open pages and one checkout a second. Single requests and views of the web UI come last
+(`support/request_times.py`), for this installation only. --only selects among these parts.
 
 --other names the Python of another installation of licraft. --scale 1 is a pool of the usual size.
 
 Usage: python -m benchmarks.daily_use [--runs 7] [--scale 10] [--other PYTHON]
-       [--only servers] [--seconds 20] [--json FILE]
+       [--only servers commands requests] [--seconds 10] [--json FILE]
 """
 
 import sys
+from argparse import Namespace
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack
 from functools import partial
@@ -22,14 +24,16 @@ from pathlib import Path
 from statistics import median
 from typing import Any
 
-from benchmarks.support.busy_pool import LARGE, run_busy_pool
+from benchmarks.support.busy_pool import LARGE, run_busy_pool, select_installation
 from benchmarks.support.controls import compare, control_name, run_interleaved
 from benchmarks.support.process_times import BASELINE, build_baseline_command, time_process
 from benchmarks.support.reporting import format_table, make_argument_parser, report_results
+from benchmarks.support.request_times import Cost, measure_requests, measure_views
 from benchmarks.support.server_load import ServerLoad, measure_servers
 from benchmarks.support.systems import Cluster
 
 _OTHER = ", other"
+_PARTS = ("servers", "commands", "requests")
 
 type Trial = Callable[[], float]
 
@@ -55,9 +59,9 @@ def _create_trials(python: Path, pool: Cluster) -> dict[str, Trial]:
         "LICRAFT_CA": str(pool.ca),
     }
 
-    def run(line: str, variables: Mapping[str, str], **options: Any) -> float:
+    def run(line: str, variables: dict[str, str], **options: Any) -> float:
         command = [str(python.with_name("licraft")), *line.format(n=next(numbers)).split()]
-        return time_process(command, variables, **options).cpu_ms
+        return time_process(command, select_installation(python) | variables, **options).cpu_ms
 
     trials: dict[str, Trial] = {
         "holders, on a terminal": partial(run, "holders", variables, on_terminal=True),
@@ -80,17 +84,32 @@ def _create_trials(python: Path, pool: Cluster) -> dict[str, Trial]:
     }
 
 
-def format_server_table(loads: Sequence[ServerLoad]) -> str:
-    """Return a table with a column for this installation, and one for the other."""
-    rows = {
-        "empty server": [each.empty for each in loads],
-        "idle server": [each.idle for each in loads],
-        "idle, relative to empty": [each.idle / each.empty for each in loads],
-        "200 open pages": [each.pages for each in loads],
-        "pages, relative to the other": [each.pages / loads[-1].pages for each in loads],
+def format_server_table(runs: Sequence[Sequence[ServerLoad]]) -> str:
+    """Return a table of medians, with a column for this installation and one for the other."""
+    figures: dict[str, Callable[[ServerLoad, ServerLoad], float]] = {
+        "empty server": lambda own, _: own.empty,
+        "idle server": lambda own, _: own.idle,
+        "idle, relative to empty": lambda own, _: own.idle / own.empty,
+        "200 open pages": lambda own, _: own.pages,
+        "the same, relative to the other": lambda own, other: own.pages / other.pages,
+        "40 pages, expanded": lambda own, _: own.expanded,
     }
-    cells = [[name, *(f"{value:.2f}" for value in row)] for name, row in rows.items()]
-    return format_table(["% of a core", "this", "the other"][: 1 + len(loads)], cells)
+    columns = range(len(runs[0]))
+    cells = [
+        [name, *(_format_runs([figure(run[n], run[-1]) for run in runs]) for n in columns)]
+        for name, figure in figures.items()
+    ]
+    return format_table(["% of a core", "this", "the other"][: 1 + len(columns)], cells)
+
+
+def _format_runs(values: Sequence[float]) -> str:
+    return f"{median(values):.2f} ({min(values):.2f} to {max(values):.2f})"
+
+
+def format_cost_table(subject: str, whose: str, costs: Mapping[str, Cost]) -> str:
+    """Return a table of waits and CPU times."""
+    cells = [[name, f"{each.wait_ms:.0f}", f"{each.cpu_ms:.1f}"] for name, each in costs.items()]
+    return format_table([subject, "wait, ms", f"{whose} CPU time, ms"], cells)
 
 
 def main() -> None:
@@ -99,17 +118,25 @@ def main() -> None:
     parser.add_argument("--runs", type=int, default=7)
     parser.add_argument("--scale", type=int, default=LARGE)
     parser.add_argument("--other", type=Path, metavar="PYTHON")
-    parser.add_argument("--only", choices=("servers", "commands"))
-    parser.add_argument("--seconds", type=int, default=20, help="of each phase of the servers")
+    parser.add_argument("--only", nargs="+", choices=_PARTS, default=_PARTS)
+    parser.add_argument("--seconds", type=int, default=10, help="of each phase of the servers")
     options = parser.parse_args()
     pythons = filter(None, (Path(sys.executable), options.other))
     with ExitStack() as stack:
         pools = {each: stack.enter_context(run_busy_pool(each, options.scale)) for each in pythons}
-        if options.only != "commands":
-            print(format_server_table(measure_servers(pools, options.seconds)), end="\n\n")
-        if options.only == "servers":
-            return
-        used_ms = measure_commands(pools, options.runs)
+        if "servers" in options.only:
+            loads = measure_servers(pools, options.seconds, options.runs)
+            print(format_server_table(loads), end="\n\n", flush=True)
+        if "commands" in options.only:
+            _report_commands(options, measure_commands(pools, options.runs))
+        if "requests" in options.only:
+            pool = pools[Path(sys.executable)]
+            costs = measure_requests(pool, options.scale, options.runs)
+            print(format_cost_table("request", "server's", costs), end="\n\n", flush=True)
+            print(format_cost_table("view", "page's", measure_views(pool, options.runs)))
+
+
+def _report_commands(options: Namespace, used_ms: dict[str, list[float]]) -> None:
     rows = [
         [
             name,

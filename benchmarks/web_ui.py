@@ -9,13 +9,17 @@ Usage: python -m benchmarks.web_ui [--runs 3] [--json FILE]
 
 import sys
 from dataclasses import asdict, dataclass
-from importlib import import_module
-from pathlib import Path
 from statistics import median
 
 import httpx
-from playwright.sync_api import Browser, CDPSession, Page
+from playwright.sync_api import Browser, Page
 
+from benchmarks.support.browser import (
+    TIMEOUT_MS,
+    launch_chromium,
+    open_signed_in_page,
+    read_page_cpu_s,
+)
 from benchmarks.support.reporting import make_argument_parser, report_results
 from benchmarks.support.systems import Cluster, run_licraft_pool
 
@@ -23,7 +27,6 @@ _FEATURES = [f"com.example.suite.simulation.nonlinear.solver-{n}" for n in range
 _FULL = 120
 _HOLDERS = 10_000
 _BYTES_PER_S = 2_000_000 // 8
-_TIMEOUT_MS = 120_000
 _FRAMES = 240
 _FRAME_LIMIT_MS = 1000 / 60
 
@@ -60,13 +63,6 @@ def _check_out_seats(pool: Cluster, url: str) -> None:
             client.post("/v1/authorizations", json=request).raise_for_status()
 
 
-def _new_page(browser: Browser, token: str) -> Page:
-    page = browser.new_page()
-    page.set_default_timeout(_TIMEOUT_MS)
-    page.add_init_script(f"sessionStorage.setItem('licraft-token', '{token}')")
-    return page
-
-
 def _measure_load_s(page: Page, url: str) -> float:
     tools = page.context.new_cdp_session(page)
     tools.send("Network.enable")
@@ -76,24 +72,18 @@ def _measure_load_s(page: Page, url: str) -> float:
     headline = page.get_by_role("heading", level=1)
     # Locators wait in steps of up to half a second, which is too coarse for this figure.
     while "are full" not in (text := headline.inner_text()):
-        if page.evaluate("performance.now()") > _TIMEOUT_MS:
+        if page.evaluate("performance.now()") > TIMEOUT_MS:
             sys.exit(f"the overview did not load; its headline is {text!r}")
     return float(page.evaluate("performance.now()")) / 1000
-
-
-def _main_thread_cpu_s(tools: CDPSession) -> float:
-    """Return the CPU seconds used by the page's main thread."""
-    metrics = tools.send("Performance.getMetrics")["metrics"]
-    return float(next(one["value"] for one in metrics if one["name"] == "TaskDuration"))
 
 
 def _measure(browser: Browser, url: str, token: str) -> PageResult:
     with browser.new_page() as page:
         page.set_content(_EMPTY)
         empty_frames_per_s = page.locator("div").first.evaluate(_SCROLL, _FRAMES)
-    with _new_page(browser, token) as page:
+    with open_signed_in_page(browser, token) as page:
         load_s = _measure_load_s(page, url)
-    with _new_page(browser, token) as page:
+    with open_signed_in_page(browser, token) as page:
         page.goto(f"{url}/#/holders")
         page.get_by_role("button", name="Show all", exact=True).click()
         page.get_by_text(f"{_FULL + _HOLDERS:,} checkouts").wait_for()
@@ -101,9 +91,9 @@ def _measure(browser: Browser, url: str, token: str) -> PageResult:
         table.scroll_into_view_if_needed()
         tools = page.context.new_cdp_session(page)
         tools.send("Performance.enable", {"timeDomain": "threadTicks"})
-        before_s = _main_thread_cpu_s(tools)
+        before_s = read_page_cpu_s(tools)
         frames_per_s = table.evaluate(_SCROLL, _FRAMES)
-        frame_ms = 1000 * (_main_thread_cpu_s(tools) - before_s) / _FRAMES
+        frame_ms = 1000 * (read_page_cpu_s(tools) - before_s) / _FRAMES
         if not table.evaluate("list => list.scrollTop"):
             sys.exit("the table of holders did not scroll")
     return PageResult(load_s, frame_ms, frames_per_s, empty_frames_per_s)
@@ -114,15 +104,11 @@ def main() -> None:
     parser = make_argument_parser(__doc__)
     parser.add_argument("--runs", type=int, default=3)
     options = parser.parse_args()
-    sys.path.append(str(Path(__file__).parents[1] / "tests"))
-    launcher = import_module("page.browser")  # The same Chromium and options as in the tests.
-    if reason := launcher.missing():
-        sys.exit(reason)
     seats = dict.fromkeys(_FEATURES, 1) | {"cad": 2 * _HOLDERS}
     with run_licraft_pool(1, seats, {"LICRAFT_TTL": "3000s"}) as pool:
         (url,) = pool.urls.values()
         _check_out_seats(pool, url)
-        with launcher.chromium() as browser:
+        with launch_chromium() as browser:
             runs = [_measure(browser, url, pool.admin_token) for _ in range(options.runs)]
     results = [asdict(run) for run in runs]
     rows = [[f"{value:.1f}" for value in result.values()] for result in results]

@@ -1,7 +1,8 @@
 """A pool in daily use: many features, holders, reservations and named users, behind HTTPS."""
 
-from collections.abc import Iterator
-from contextlib import contextmanager
+import sys
+from collections.abc import Iterator, Mapping
+from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
 
 from benchmarks.support.systems import (
@@ -27,12 +28,24 @@ _TTL_S = 86_400
 """Holders send no heartbeats, so their seats must outlast the benchmark."""
 
 
+def select_installation(python: Path) -> dict[str, str]:
+    """Return the variables that keep another installation from importing this one's code."""
+    return {} if python == Path(sys.executable) else {"PYTHONPATH": ""}
+
+
+def run_plain_pool(
+    python: Path, seats: Mapping[str, int], servers: int = 1
+) -> AbstractContextManager[Cluster]:
+    """Run a pool with HTTPS, from the installation that `python` belongs to."""
+    setup = PoolSetup(https=True, program=(str(python.with_name("licraft")),))
+    return run_licraft_pool(servers, seats, select_installation(python), setup=setup)
+
+
 @contextmanager
 def run_busy_pool(python: Path, scale: int = LARGE, servers: int = 1) -> Iterator[Cluster]:
     """Run a pool with the installation that `python` belongs to. Every feature has reservations."""
-    setup = PoolSetup(https=True, program=(str(python.with_name("licraft")),))
     seats = {f"feature{n}": _SEATS for n in range(FEATURES * scale)}
-    with run_licraft_pool(servers, seats, setup=setup) as pool:
+    with run_plain_pool(python, seats, servers) as pool:
         _add_named_users(pool, seats, NAMED_USERS * scale)
         install_policy(pool, write_policy(1, scale))
         _check_out(pool, list(seats), HOLDERS * scale)
