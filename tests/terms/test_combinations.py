@@ -3,9 +3,12 @@
 from dataclasses import replace
 
 import pytest
+from support.runner.mutants import Mutant, assert_killed
 
 from licraft.core.command_outcomes import CommandEffect
+from licraft.core.counting.combinations import CombinationRoom
 from licraft.core.counting.proposed_claim import ProposedClaim
+from licraft.testing import run_virtual
 from terms.oracle import Code, Need
 from terms.resold import BASIC, NEED, OLD_VERSION, OTHER_KEY, PRO, sell_pro_again
 from terms.table import open_world
@@ -27,6 +30,23 @@ async def test_a_holder_counts_toward_its_edition_and_its_version_together():
         await w.install((replace(PRO, support="27"), BASIC, OLD_VERSION))
         assert not await w.take(Need("pro", 2), "")
         await w.ask_for_everything()
+
+
+async def test_the_codes_of_one_checkout_share_the_room_in_a_combination():
+    async with open_world("pool") as w:
+        await w.install((Code(1, "pro", 2, support="25"),))
+        assert await w.take(Need("pro", 2))
+        alike = (Code(1, "pro", 2, support=year) for year in ("26", "27"))
+        await w.install((*alike, Code(1, "pro"), Code(1, "basic", 2)))
+        assert not await w.take(Need("pro", 2), "", count=2)
+        assert await w.take(Need("pro", 2), "")
+
+
+@pytest.mark.mutant
+def test_a_checkout_exceeds_a_combination_if_each_code_has_its_own_room():
+    changes = {(CombinationRoom, "add"): lambda *_, **__: None}
+    play = test_the_codes_of_one_checkout_share_the_room_in_a_combination
+    assert_killed(Mutant("shared room", changes, killed_by="excess"), lambda: run_virtual(play()))
 
 
 async def test_the_first_extension_of_an_offline_seat_keeps_the_key_of_an_earlier_proof():

@@ -46,14 +46,13 @@ def ignore_proved_places(state, request, place):
     return place.is_proved or _fits(state, request, place)
 
 
-def remove_rule(name, owner, attribute, replacement, kind, seed, killed_by="excess"):
-    mutant = Mutant(name, {(owner, attribute): replacement}, killed_by=killed_by)
+def remove_rule(name, owner, attribute, replacement, kind, seed):
+    mutant = Mutant(name, {(owner, attribute): replacement}, killed_by="excess")
     return mutant, hostile.Cell(kind, seed)
 
 
 RULES = [
     remove_rule("claims", admission, "limit_combinations", keep_free_seats, "pool", 11),
-    remove_rule("shared room", CombinationRoom, "add", lambda *_, **__: None, "booked", 11, "view"),
     remove_rule(
         "reacquired seats", CombinationRoom, "list_combinations", forget_old_options, "sleeping", 93
     ),
