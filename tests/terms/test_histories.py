@@ -34,7 +34,7 @@ _list_combinations = CombinationRoom.list_combinations
 _fits = named_combinations._fits
 
 
-def keep_free_seats(free, claim, other_claims, editions, old=None, signed=None):
+def keep_free_seats(free, claim, other_claims, editions, old=None, *, is_matched):
     return free
 
 

@@ -17,11 +17,7 @@ from functools import cache
 from itertools import accumulate
 from typing import NamedTuple
 
-from licraft.core.counting.combinations import (
-    MATCHES_HOLDERS_SINCE,
-    TermsBySigner,
-    limit_combinations,
-)
+from licraft.core.counting.combinations import MATCHES_HOLDERS_SINCE, limit_combinations
 from licraft.core.counting.proposed_claim import ProposedClaim
 from licraft.core.leveling import MAX_GROUP_MEMBERS, seats_left_in_table
 from licraft.core.licenses import editions
@@ -32,7 +28,6 @@ from licraft.core.licenses.license_terms import (
     drop_seats,
     free_seats_within_limits,
     parse_terms,
-    terms_of_code,
 )
 from licraft.core.licenses.running_terms import COMBINATIONS_SINCE
 from licraft.core.pool.state import PoolState
@@ -180,20 +175,7 @@ def list_free_terms(
         return free
     is_held = own or claim.succeeds or claim.id in state.pool_held or is_step_checkout(claim.id)
     is_matched = state.version >= MATCHES_HOLDERS_SINCE and not is_held
-    signed = _list_signed_terms(state, claim) if is_matched else None
-    return limit_combinations(free, claim, other_claims, state.editions, own, signed)
-
-
-def _list_signed_terms(state: PoolState, claim: ProposedClaim) -> TermsBySigner:
-    """Return the licensed terms of each vendor key, unless one key has bound all codes."""
-    codes = [c for c in state.license.codes if c.feature == claim.feature and c.price is None]
-    found: dict[str, set[str]] = {}
-    if len({(code.signer, code.pool_key) for code in codes}) > 1:
-        licensed = dict(claim.licensed)
-        for code in codes:
-            if code.pool_key and code.signer and (key := terms_of_code(code).key) in licensed:
-                found.setdefault(code.signer, set()).add(key)
-    return tuple((signer, frozenset(keys)) for signer, keys in found.items())
+    return limit_combinations(free, claim, other_claims, state.editions, own, is_matched=is_matched)
 
 
 def _list_unclaimed_terms(

@@ -13,8 +13,8 @@ There is one exception. If a renewal has dropped an option that only older codes
 codes keep their seats, provided that the old holder has a seat of the renewal
 (`core.licenses.renewals`).
 
-A new seat must also leave a holder whose options are gone a seat of some code with its version and
-key. Otherwise more programs would run than could all be started again.
+A new seat must also leave a holder whose options are gone a seat of some code with its version,
+and with its key if both have a proof. Otherwise they could not all be started again.
 """
 
 from collections import Counter
@@ -40,8 +40,6 @@ _MAX_OPTION_SETS = 256
 """Beyond this many sets of options for one seat, each displaced holder counts toward all."""
 
 _Options = frozenset[str]
-type TermsBySigner = tuple[tuple[str, frozenset[str]], ...]
-"""The keys of the terms that each vendor key has bound to the pool."""
 
 
 class Combinations(NamedTuple):
@@ -183,24 +181,23 @@ class CombinationRoom:
         missing = frozenset[str]().union(*(options for options, _ in runs)) - has
         return len(missing) + max([newest, *(position for _, position in runs)]) - newest
 
-    def list_choices(self, holder: Holder, signed: TermsBySigner, new: RunningTerms) -> Choices:
-        """Return the terms under which a holder could be started again beside a `new` seat."""
+    def list_choices(self, holder: Holder, new: RunningTerms, provable: SeatsByTerms) -> Choices:
+        """Return the terms under which a holder could be started again beside a `new` seat.
+
+        Its proof matters only if that seat has one too, from the same `provable` codes.
+        """
         runs = self._list_runs(holder)
         options = frozenset[str]().union(*(options for options, _ in runs))
         oldest = max(position for _, position in runs)
-        signers = {each.signer for each in holder}
         if holder in self._displaced and holder != (new,) and self.is_scarce(options):
             # It already blocks a code with its options. Only a rival must leave it a second one.
             options = frozenset()
             oldest = min(oldest, self._sold.find_position(new.version))
-            signers &= {new.signer}
         options = options.difference(*self._find_renewals(holder[0].options).values())
-        proving = [keys for signer, keys in signed if signer in signers]
-        return tuple(
-            key
-            for key, its, position in self._sold_terms
-            if options <= its and position >= oldest and all(key in keys for keys in proving)
-        )
+        is_rival = new.signer is not None and any(each.signer == new.signer for each in holder)
+        keys = dict(provable if is_rival else self._terms)
+        fitting = (key for key, its, at in self._sold_terms if options <= its and at >= oldest)
+        return tuple(key for key in fitting if key in keys)
 
     @cached_property
     def _sold_terms(self) -> list[tuple[str, _Options, int]]:
@@ -392,12 +389,13 @@ def limit_combinations(
     other_claims: QuotaState,
     editions: Editions,
     old: QuotaClaim | None = None,
-    signed: TermsBySigner | None = None,
+    *,
+    is_matched: bool,
 ) -> list[tuple[str, int]]:
     """Lower the `free` seats under each terms, so that a claim may take any or all of them.
 
-    `old` is the claim that its holders have now, if they move to other terms. Unless `signed` is
-    None, the other holders keep seats under which they could be started again.
+    `old` is the claim that its holders have now, if they move to other terms. If it
+    `is_matched`, the other holders keep seats under which they could be started again.
     """
     demand = _Demand(
         claim.feature,
@@ -415,7 +413,7 @@ def limit_combinations(
     holders = tuple(other_claims.holders.get(claim.feature, {}).items())
     own = old.list_holders() if old else ()
     key = EditionsKey(editions)
-    return list(_limit_combinations(tuple(free), demand, holders, own, key, signed))
+    return list(_limit_combinations(tuple(free), demand, holders, own, key, is_matched=is_matched))
 
 
 @lru_cache(maxsize=16)  # All requests of a burst see the same holders, several times each.
@@ -425,15 +423,16 @@ def _limit_combinations(
     other_seats: SeatsByHolder,
     own_seats: SeatsByHolder,
     editions_key: EditionsKey,
-    signed: TermsBySigner | None,
+    *,
+    is_matched: bool,
 ) -> list[tuple[str, int]]:
     holders, own, editions = dict(other_seats), dict(own_seats), editions_key.editions
     licensed = CombinationRoom(claim.feature, claim.licensed, holders, editions, dict(claim.held))
     rooms = [(licensed, own)]
     matching = SeatMatching(claim.licensed)
     needs = RunningTerms("", claim.version, claim.signer if claim.is_proved else None)
-    for holder, count in other_seats if signed is not None else ():
-        choices = licensed.list_choices(holder, signed or (), needs)
+    for holder, count in other_seats if is_matched else ():
+        choices = licensed.list_choices(holder, needs, claim.provable)
         if len(choices) < len(claim.licensed):  # The feature's total counts the others.
             matching.take(choices, count)
     if claim.is_proved:
@@ -460,9 +459,10 @@ def _limit_combinations(
     found = {}
     for key, count in dict([*whole, *free]).items():
         found[key] = count_room(key, count)
-        if signed is not None and found[key] > 0:
+        if is_matched and found[key] > 0:
             new = wanted[key][0]._replace(signer=needs.signer)
-            found[key] = matching.take(licensed.list_choices((new,), signed, new), found[key])
+            choices = licensed.list_choices((new,), new, claim.provable)
+            found[key] = matching.take(choices, found[key])
         for room, _ in rooms if found[key] > 0 else ():
             room.add(wanted[key][0], found[key])
     return [(key, found[key]) for key, _ in free]

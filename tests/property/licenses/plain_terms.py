@@ -194,14 +194,15 @@ def limit_combinations(state, free, claim, old):
         return count
 
     sold, wishes = dict(claim.licensed), Counter()
-    needs = RunningTerms("", claim.version)
+    needs = RunningTerms("", claim.version, None if claim.proofs is None else claim.signer)
     for holder, count in holders.items():
-        if len(choices := rooms[0][0].list_choices(holder, (), needs)) < len(sold):
+        if len(choices := rooms[0][0].list_choices(holder, needs, claim.provable)) < len(sold):
             wishes[choices] += max(0, count)
 
     def seat(key, count):
         before = count_unseated(sold, wishes)
-        choices = rooms[0][0].list_choices(find_wanted(key), (), *find_wanted(key))
+        new = find_wanted(key)[0]._replace(signer=needs.signer)
+        choices = rooms[0][0].list_choices((new,), new, claim.provable)
         count -= count_unseated(sold, wishes + Counter({choices: count})) - before
         wishes[choices] += count
         return count
