@@ -144,6 +144,8 @@ mkdir -p "$1/written" "$1/work" "$1/root"
 mount -t overlay overlay -o "lowerdir=/,upperdir=$1/written,workdir=$1/work" "$1/root"
 mount --rbind /proc "$1/root/proc"
 mount --rbind /dev "$1/root/dev"
+# Hide the connection files of this machine's root. Only the overlay changes.
+chroot "$1/root" rm -rf /root/.config/licraft
 """
 
 
