@@ -47,6 +47,7 @@ class CpuTimes:
 
     def __init__(self):
         self._started_s = 0.0
+        self._vanished_s = 0.0
         self._by_directory = Counter()
 
     @pytest.hookimpl(tryfirst=True)
@@ -56,15 +57,20 @@ class CpuTimes:
     @pytest.hookimpl(tryfirst=True)
     def pytest_runtest_makereport(self, item, call):
         if call.when == "teardown":
-            item.user_properties.append(("cpu_s", round(read_cpu_s() - self._started_s, 4)))
+            cpu_s = round(read_cpu_s() - self._started_s, 4)
+            item.user_properties.append(("cpu_s", max(0, cpu_s)))
+            # Nobody waits for Chromium's processes, so their time vanishes when they exit.
+            item.user_properties.append(("vanished_s", max(0, -cpu_s)))
 
     def pytest_runtest_logreport(self, report):
         parts = Path(report.nodeid.partition("::")[0]).parent.parts
-        cpu_s = dict(report.user_properties).get("cpu_s", 0)
-        self._by_directory["/".join(parts[:_DIRECTORY_DEPTH])] += cpu_s
+        properties = dict(report.user_properties)
+        self._by_directory["/".join(parts[:_DIRECTORY_DEPTH])] += properties.get("cpu_s", 0)
+        self._vanished_s += properties.get("vanished_s", 0)
 
     def pytest_terminal_summary(self, terminalreporter):
-        total_s, tests_s = read_cpu_s(), self._by_directory.total()
+        total_s = read_cpu_s() + self._vanished_s
+        tests_s = self._by_directory.total()
         rows = [row for row in self._by_directory.most_common() if row[1] >= _LISTED_S]
         rows.append(("other directories", tests_s - sum(cpu_s for _, cpu_s in rows)))
         rows += [("collection and reporting", total_s - tests_s), ("total", total_s)]
