@@ -32,6 +32,7 @@ HOST = b"127.0.0.1:7700"
 """The address that the released clients were given."""
 SECRET = ("token", "id", "ticket")
 """The fields whose values a server generates and clients send back."""
+CHANGE_TEXTS = {"title", "lines", "refusal", "message"}
 
 
 LINES = 20
@@ -67,6 +68,9 @@ def differences(folder: Path) -> Iterator[str]:
             if told.startswith("GET /v1/usage/summaries") and status == call.status:
                 for file in (*known, *answer):  # An internal cache, empty until it is built.
                     file["summary"] = type(file["summary"]).__name__
+            if " /v1/changes/" in told and status == call.status:
+                for body in (known, answer):  # The API says that these texts may be reworded.
+                    body |= {key: bool(body[key]) for key in body.keys() & CHANGE_TEXTS}
             yield from (f"{told}: {fault}" for fault in data.lost(known, answer))
 
 
@@ -200,6 +204,9 @@ def use_pool(url: str, calls: list[Call]) -> None:
         client.failovers()
         client.transfers()
         client.connection_file()
+        client.reservations()
+        client.policy_history()
+        client.past_policy(2)
         next(client.events(["denied"], last=1))
         with client.checkout("sim", id="call-1"):
             wait_for(lambda: b"/v1/heartbeats" in calls[-1].request, 120, "a heartbeat")
@@ -208,6 +215,7 @@ def use_pool(url: str, calls: list[Call]) -> None:
         with mock.patch.dict(os.environ, {"LICRAFT_BOOKING": "4711"}):
             client.checkout("cad", id="call-3").checkin()
         client.install_policy(data.POLICY.replace("number: 3", "number: 4"))
+        client.roll_back_policy(3)
         client.asks()
         client.administrators()
         client.set_pool(shown_as="Acme Corp", contacts={"sim": "the lab"})
@@ -215,6 +223,11 @@ def use_pool(url: str, calls: list[Call]) -> None:
         client.set_leader_priority(["alpha"])
         client.add_administrator("erin", "reads")
         client.remove_administrator("erin")
+        client.add_administrator("hank", "helpdesk")
+        for shows_names in (False, True):
+            client.set_pool(client_names=shows_names)
+        with client.unless_changed(client.preview_change("revoke", "ann-2").etag):
+            client.make_change("revoke", "ann-2")
         client.change_booking("monday", {"sim": 2}, user="bob")
     environ = os.environ | {"LICRAFT_SERVERS": url, "LOGNAME": "ann"}
     for booking in ("", "4711"):

@@ -128,7 +128,7 @@ TRIED: dict[str, list[str]] = {
     ],
     "audit_keep": ["audit_keep: 400d"],
     "usage_keep": [f"usage_keep: {value}" for value in ("400d", "1d", "23h")],
-    "usage_names": ["usage_names: true", "usage_names: false"],
+    "usage_names": ["usage_names: true", "usage_names: false", "usage_names: 90d"],
     "license_updates": ["license_updates: true", "license_updates: false"],
     "vendor_keys": ["vendor_keys: [a.pub, /b.pub]", "vendor_keys: []"],
 }

@@ -386,6 +386,7 @@ def write(folder: Path, record_more: Callable[[ServerPool], None]) -> None:
             record_more(pool)
             # The last grant dates the recording (see `recorded_at_s`).
             pool.checkin("alpha", pool.checkout("alpha", "cad", 1, id="ann-5", client=ANN)["token"])
+            time.sleep(3)  # A replay would race with the end of that checkout's quota claim.
             keep_directory(pool, folder)
         finally:
             pool.close()
@@ -460,7 +461,8 @@ def _fail_over(pool: ServerPool) -> None:
 
 def _use(pool: ServerPool) -> None:
     """Set up a policy, a job and an offline checkout, all of which appear in the usage log."""
-    _change(pool, "PUT", "/v1/policy", {"text": POLICY})
+    for text in ("number: 2\n", POLICY):
+        _change(pool, "PUT", "/v1/policy", {"text": text})
     url, admin = pool.urls["alpha"], pool.admin
     with mock.patch.dict(os.environ, {"LICRAFT_TOKEN": admin, "LICRAFT_BOOKING": ""}):
         assert run("offline take cad --days 14", url)["feature"] == "cad"

@@ -94,7 +94,7 @@ def write(folder, pool):
     """Record the offline texts and the backup of a running pool."""
     with mock.patch.dict(os.environ, {"LICRAFT_TOKEN": pool.admin}):
         _write_offline_texts(folder / "by-hand", pool.urls["alpha"])
-        _write_backup(folder / "saved-pool", pool)
+        write_backup(folder / "saved-pool", pool)
     # Replays start at the time of the next grant, which must be later than everything saved.
     time.sleep(2)
 
@@ -117,7 +117,8 @@ def _write_offline_texts(folder, url):
         data.remove_locks(directory / "machine")
 
 
-def _write_backup(folder, pool):
+def write_backup(folder, pool):
+    """Record the archive of `licraft pool save`, and the response that it is made from."""
     folder.mkdir()
     with tempfile.TemporaryDirectory() as name:
         source, archive = Path(name, "pool"), Path(name, "acme.tgz")

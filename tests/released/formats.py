@@ -13,13 +13,16 @@ from licraft.core.state_version import LATEST_STATE_VERSION
 from released import (
     activations,
     calls,
+    cancellations,
     data,
     exports,
     license_models,
     license_updates,
     machine_files,
     messages,
+    privacy,
     replicated,
+    shop,
     text,
 )
 
@@ -44,6 +47,9 @@ def write_newest() -> None:
     license_updates.write(folder / "updates")
     machine_files.write(folder)
     activations.write(folder / "activation", time.time())
+    privacy.write(folder / "privacy")
+    cancellations.write(folder / "canceled")
+    shop.write(folder / "shop")
 
 
 def write_pool_files(folder: Path) -> None:

@@ -91,6 +91,7 @@ def write(folder):
         held.hold_every_kind(holdings.SUITE_PRO, holdings.SUITE_BASIC)
         held.hold_renewed_edition()
         held.hold_remaining_seats()
+        assert parent.ask("alpha", "PUT", "/v1/pool", {"client_names": False}).status == 200
         site_processes.join(site, site_processes.add_site(parent, "north"))
         at_site = holdings.Holdings(site, parent)
         at_site.check_out("fay", "cad", proved=True)

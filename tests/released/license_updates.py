@@ -81,8 +81,9 @@ def _change_license(folder, pool, url, _):
     with Client([url], user="bob", host="ws2") as client:
         (source,) = client.license_updates().vendors
         (published,) = (folder / "www").iterdir()
-        for accept in (False, True):
-            client.apply_license_update(source.vendor, published.read_text("ascii"), accept=accept)
+        client.apply_license_update(source.vendor, published.read_text("ascii"))
+        client.preview_license_update(source.vendor, ["sim-1"])
+        client.apply_license_update(source.vendor, published.read_text("ascii"), accept=True)
         client.preview_license_rollback()
         client.roll_back_license(client.preview_license_rollback(1).to)
         client.add_codes(make_code(pool.vendor, feature=name, count=1) for name in ("pre", "post"))

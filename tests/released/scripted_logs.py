@@ -8,9 +8,16 @@ from support.state.pools import ALPHA, BETA, CAD, CAM, GAMMA, NAMES, TODAY, code
 
 from licraft.core.apply import apply
 from licraft.core.client_identity import ClientIdentity
+from licraft.core.client_origin import ClientOrigin
 from licraft.core.counting.holder_seating import describe_class
 from licraft.core.counting.withdrawn_terms import MAX_REMEMBERED, SoldTerms
-from licraft.core.licenses.license import LicenseCode, LicenseFile, pack_license
+from licraft.core.licenses.license import (
+    CANCELLATION_EXPIRES,
+    CANCELS,
+    LicenseCode,
+    LicenseFile,
+    pack_license,
+)
 from licraft.core.licenses.license_terms import terms_of_code
 from licraft.core.log.commands import (
     AddAdministrator,
@@ -30,6 +37,7 @@ from licraft.core.log.commands import (
     EndBorrow,
     EndClaims,
     EndOfflineCheckout,
+    ExpireAuditRecords,
     ExtendOfflineCheckout,
     ForgetTtl,
     HandOver,
@@ -43,9 +51,11 @@ from licraft.core.log.commands import (
     PreferLeader,
     PromoteServer,
     PublishDemand,
+    ReadNames,
     Reclaim,
     RecordAlerts,
     RecordBackup,
+    RecordRefusedTokens,
     RecountClaims,
     Redistribute,
     Release,
@@ -68,12 +78,19 @@ from licraft.core.log.commands import (
     StartBooking,
     StartOfflineCheckout,
 )
+from licraft.core.pool.administrators import MAX_ADMINISTRATORS
 from licraft.core.pool.backup import extract_backup
-from licraft.core.pool.policy import PolicyFile
+from licraft.core.pool.policy import MAX_PAST_POLICIES, PolicyFile
 from licraft.core.pool.state import LeaseEnd, PoolState
 from licraft.core.prices import ProductClaim, ProductDemand, ProductUse
+from licraft.core.rules.preconditions import digest_subjects
 from licraft.core.seats.borrow_types import BorrowingLimits, BorrowReason, LendLevel
-from licraft.core.seats.pool_held_seats import HoldEndReason, HoldLimits, job_step_checkout_id
+from licraft.core.seats.pool_held_seats import (
+    HoldEndReason,
+    HoldLimits,
+    booked_seats_id,
+    job_step_checkout_id,
+)
 from licraft.core.seats.quota import HolderNeeds
 from licraft.core.site_records.sites import HolderReport, OwnSeats, SeatDemand, WaitingRequest
 from licraft.core.state_version import LATEST_STATE_VERSION
@@ -169,6 +186,13 @@ def stories() -> list[list[LogEntry]]:
         resold_edition,
         resold_edition_at_a_site,
         displaced_holders,
+        limited_access,
+        conditional_changes,
+        expired_history,
+        upgraded_pool,
+        canceled_codes,
+        carried_renewals,
+        moved_steps,
     )
     return [story().log for story in told]
 
@@ -787,4 +811,156 @@ def displaced_holders() -> Story:
     _recount(pool)
     take("b", again, basic, pro, again)
     take("c", pro, basic, pro, again)
+    return pool
+
+
+def limited_access() -> Story:
+    """Version 9: tokens that expire or belong to a person, hidden names, and new audit records."""
+    pool = Story(code(3), formed_at=9)
+    tomorrow_s = pool.state.time_s + DAY_S
+    pool.ask(AddAdministrator("hank", "helpdesk", "a" * 64, expires_s=tomorrow_s))
+    pool.ask(AddAdministrator("hank", "reads", "b" * 64))
+    for subject in ("u-17", "u-18", "u-17"):
+        pool.ask(AddAdministrator("erika", "reads", "c" * 64, tomorrow_s, subject))
+    names = (f"n{number}" for number in range(MAX_ADMINISTRATORS))
+    pool.say(*(AddAdministrator(name, "reads", "d" * 64) for name in names))
+    pool.time(2)
+    for name in ("hank", "ida", "joe"):
+        pool.ask(AddAdministrator(name, "helpdesk", "e" * 64))
+    pool.ask(SetPool(public=True, public_names=True, client_names=False))
+    pool.ask(ReadNames("a usage report"))
+    pool.ask(RecordRefusedTokens(ALPHA, 3, "the token has expired"))
+    return pool
+
+
+def conditional_changes() -> Story:
+    """Version 9: each subject is changed twice on the same basis, and previews become outdated."""
+    pool = Story(code(9), formed_at=9)
+    file = LicenseFile("acme", 2, "2: again", (code(12),))
+    for command in (
+        InstallLicense(pack_license(file), rollback_to=1),
+        InstallPolicy(PolicyFile(1, "rules")),
+        SetPool(
+            600.0, "Acme", (("", "desk"), (CAD, "lab")), True, True, ("disk",), ("a@b.example",)
+        ),
+        SetPool(grace_s=60.0, backup_interval_s=float(DAY_S), client_names=False),
+        SetLeaderPriority((GAMMA,)),
+        SetDistribution(CAD, ((ALPHA, 1), (BETA, 8))),
+        SetBorrowing(CAD, ALPHA, BorrowingLimits(floor=1)),
+        AddAllocations(CAD, -1, ""),
+        AddAdministrator("ann", "reads", "a" * 64),
+        RemoveAdministrator("ann"),
+        AddSite("north", "credential", {}),
+        ServeFirst("c-1", "1 of cad, ann@ws1"),
+        SignalServer(BETA, "restart"),
+        Drain(GAMMA, True),
+    ):
+        conditional = Audited("admin 2", "10.0.0.2", command, seen=pool.state.audit.count)
+        pool.say(conditional)
+        pool.say(conditional)
+    until_s = pool.state.time_s + DAY_S
+    pool.say(StartOfflineCheckout(ALPHA, "away", CAD, 1, ANN, until_s, "lap7"), by=ALPHA)
+    pool.say(PlanBooking("job", ((CAD, 1),), ANN, until_s, DAY_S))
+    for command in (
+        Drain(GAMMA, False),
+        EndBooking("job", HoldEndReason.RETURNED),
+        EndOfflineCheckout("away", CAD, HoldEndReason.WRITTEN_OFF),
+    ):
+        digest = digest_subjects(pool.state, command)
+        pool.say(Audited("admin 2", "10.0.0.2", command, digest=digest))
+        pool.say(Audited("admin 2", "10.0.0.2", command, digest=digest))
+    return pool
+
+
+def expired_history() -> Story:
+    """Version 9: past policies are restored, exceed their limit, and expire with the audit log."""
+    lost = Story(code(3), formed_at=9)
+    for number in (1, 2, 3):
+        lost.ask(InstallPolicy(PolicyFile(number, f"lost {number}")))
+    lost.ask(SetPool(client_names=False))
+    pool = Story(licensed=False, formed_at=9)
+    pool.ask(RestorePool(extract_backup(lost.state)))
+    for number in (2, 4, 5):
+        pool.ask(InstallPolicy(PolicyFile(number, f"rules {number}")))
+    through = pool.state.audit.count
+    pool.time(2)
+    pool.ask(InstallPolicy(PolicyFile(6, "rules 6")))
+    before = str(TODAY + timedelta(days=1))
+    for number in (through + 9, through, through):
+        pool.say(ExpireAuditRecords(ALPHA, number, before), by=ALPHA)
+    pool.say(Audited("admin 2", "10.0.0.2", SetPool(shown_as="Acme"), seen=1))
+    pool.say(*(InstallPolicy(PolicyFile(7 + n, "r")) for n in range(MAX_PAST_POLICIES + 1)))
+    return pool
+
+
+def upgraded_pool() -> Story:
+    """Version 9: an old pool advances without its dead member, and later gets the new grace."""
+    pool = Story(code(9), knows=5)
+    pool.ask(InstallPolicy(PolicyFile(1, "rules")))
+    pool.down(GAMMA)
+    for name in NAMES:
+        pool.up(name)
+    for command in (InstallPolicy(PolicyFile(2, "others")), SetPool(shown_as="Acme")):
+        pool.say(Audited("admin 2", "10.0.0.2", command, seen=1))
+    return pool
+
+
+def canceled_codes() -> Story:
+    """Version 9: a cancellation is an expired code until the pool is upgraded."""
+    canceled = code(1, feature=CAM, id="cancel", expires=CANCELLATION_EXPIRES)
+    canceled = replace(canceled, options=((CANCELS, "sold"),))
+    pool = Story(code(3), canceled, knows=8, formed_at=8)
+    for name in NAMES:
+        pool.up(name)
+    pool.license(code(3), canceled)
+    pool.license(code(3), canceled, code(2, feature=CAM))
+    return pool
+
+
+def carried_renewals() -> Story:
+    """Version 9: a code is renewed with other editions, while its own edition is still sold."""
+
+    def renewal(id: str, edition: str, old: str, **terms) -> LicenseCode:
+        new = code(2, id=id, version="1", replaces=old, **terms)
+        return replace(new, options=(("edition", edition), *new.options))
+
+    first, other = renewal("first", "pro", "", expires=TODAY), renewal("other", "pro", "")
+    second = renewal("second", "max", "first", starts=TODAY + timedelta(days=1))
+    pool = Story(first, other, second, formed_at=9)
+    _recount(pool)
+    claim = ClaimQuota(
+        *(ALPHA, "a", CAD, 3, pool.state.quotas.policy, (), (), ()),
+        terms=((terms_of_code(first).key, 4, 0),),
+        sequence=pool.state.license.sequence,
+    )
+    pool.say(claim, by=ALPHA)
+    pool.time(2)
+    _recount(pool)
+    pool.license(other, renewal("third", "ultra", "second"))
+    _recount(pool)
+    return pool
+
+
+def moved_steps() -> Story:
+    """Version 9: a step keeps its origin, and is counted once with its booking."""
+    pro = _edition("pro")
+    pool = Story(_edition("basic"), pro, formed_at=9)
+    terms = {"terms": ((terms_of_code(pro).key, 6, 0),), "sequence": pool.state.license.sequence}
+    origin = ClientOrigin("bridge", "console", "10.1.2.7")
+    pool.ask(InstallPolicy(PolicyFile(1, "rules"), True))
+    _recount(pool)
+    pool.say(ClaimQuota(ALPHA, "j-cad", CAD, 3, 1, ("ann",), (("ann", 4),), (), **terms), by=ALPHA)
+    pool.say(StartBooking(ALPHA, "j", (("j-cad", CAD, 3),), ANN, DAY_S, False), by=ALPHA)
+    step = job_step_checkout_id("j", pool.state.bookings["j"], "one")
+    claim = ClaimQuota(
+        BETA, step, CAD, 2, 1, (), (), (), instead_of=booked_seats_id("j", CAD), **terms
+    )
+    pool.say(LendBooked(BETA, step, CAD, 2, ANN, claim=claim, origin=origin), by=BETA)
+    pool.say(HandOver(step, CAD, 2, ANN, BETA, GAMMA, 1, origin=origin), by=BETA)
+    pool.down(GAMMA)
+    down = pool.state.servers[GAMMA].down_index
+    pool.say(Adopt(step, CAD, 2, ANN, GAMMA, down, ALPHA, origin=origin), by=ALPHA)
+    pool.ask(InstallPolicy(PolicyFile(2, "others"), True))
+    _recount(pool)
+    pool.say(ReturnBooked(ALPHA, step, CAD), by=ALPHA)
     return pool

@@ -4,6 +4,7 @@ The released server is simulated with plain MessagePack.
 """
 
 import asyncio
+import hashlib
 import json
 from typing import Any
 
@@ -361,3 +362,31 @@ def test_a_health_report_of_the_sixth_release_is_read_and_written_as_it_was():
     report = unpack(pack(sent), type=HealthReport)
     assert report.may_grant
     assert list(data.lost(sent, unpack(pack(report))[: len(sent)])) == []
+
+
+def digest_of(holder):
+    """Return the digest that 2.0 has for a preview of ann's checkout."""
+    facts = json.dumps(["cad", holder.granted_at, [["ann", "ws1"]]])
+    return hashlib.sha256(facts.encode()).hexdigest()[:16]
+
+
+async def test_rpcs_of_state_version_9_are_answered():
+    async with InProcessPool(2) as pool:
+        await checked_out(pool, "alpha", "a-1")
+
+        async def ask(body):
+            return unpack(await pool.engine("beta").ask("alpha", body, 2.0))
+
+        search = ["host", "alpha", "cad", "", "", "", 10, 0, 0.0]
+        assert (await ask(pack([*search, "ws2"])))[0] == []
+        (line,) = (await ask(pack([*search, "WS1"])))[0]
+        assert (line[:4], line[8]) == (["a-1", "cad", 2, CLIENT], [])
+        listed = await pool.server("alpha").admin.views.list_checkouts("cad", "ann", None)
+        digest = digest_of(*listed.authorizations)
+        assert await ask(b"release if:" + pack([["a-1", line[4]], "outdated"])) is False
+        assert await ask(b"release if:" + pack([["a-1", line[4]], digest])) is True
+        assert await ask(pack(["strike if", ["a-1"], "outdated"])) == [[]]
+        assert await ask(pack(["strike if", ["a-1"], digest])) == [["a-1"]]
+
+        _, seat = await pool.checkout("alpha", CheckoutRequest("cad", id="a-2", client=ANN))
+        assert await ask(b"commit checkin:" + pack([seat.token])) == {seat.token: "ended"}
