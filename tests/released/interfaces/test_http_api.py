@@ -50,8 +50,8 @@ def test_the_api_may_offer_more(change: Change) -> None:
         (lambda api: api.pop("GET /v1/license"), "GET /v1/license: there is no such call"),
         (
             lambda api: api["AdministratorRequest"]["role"].update(pattern="^(helpdesk|reads)$"),
-            "POST /v1/administrators: request.role: pattern was ^(reads|administers)$ and is "
-            "^(helpdesk|reads)$",
+            "POST /v1/administrators: request.role: pattern was "
+            f"{RELEASED['AdministratorRequest']['role']['pattern']} and is ^(helpdesk|reads)$",
         ),
         (
             lambda api: api["GET /v1/pool"]["access"]["tokens"].remove("client"),
