@@ -11,6 +11,7 @@ from licraft.core.client_identity import ClientIdentity
 from licraft.core.client_origin import ClientOrigin
 from licraft.core.counting.holder_seating import describe_class
 from licraft.core.counting.withdrawn_terms import MAX_REMEMBERED, SoldTerms
+from licraft.core.leveling import PROVED_BY
 from licraft.core.licenses.license import (
     CANCELLATION_EXPIRES,
     CANCELS,
@@ -193,6 +194,7 @@ def stories() -> list[list[LogEntry]]:
         canceled_codes,
         carried_renewals,
         moved_steps,
+        proved_group,
     )
     return [story().log for story in told]
 
@@ -963,4 +965,22 @@ def moved_steps() -> Story:
     pool.ask(InstallPolicy(PolicyFile(2, "others"), True))
     _recount(pool)
     pool.say(ReturnBooked(ALPHA, step, CAD), by=ALPHA)
+    return pool
+
+
+def proved_group() -> Story:
+    """Version 9: leveled units keep their vendor key when they pass to another member."""
+    pool = Story(code(12), formed_at=9)
+    _recount(pool)
+    for id, units, price in (("a", 3, 3), ("b", 0, 2)):
+        product = ProductClaim("solve", 1, "price", group=f"ann{PROVED_BY}key", units=price)
+        claim = ClaimQuota(
+            *(ALPHA, id, CAD, units, pool.state.quotas.policy, (), (), ()),
+            proofs=12,
+            sequence=pool.state.license.sequence,
+            product=ProductDemand(product, owner=("ann", "ws1")),
+            signer="key",
+        )
+        pool.say(claim, by=ALPHA)
+    pool.say(EndClaims(ALPHA, ("a",)), by=ALPHA)
     return pool
