@@ -36,11 +36,12 @@ test: .venv/test.stamp
 	@echo "These were the quick tests. .ci/run adds most scenario and process tests, the C client,"
 	@echo "the browser, the manual and upgrades. make soak adds new seeds, chaos runs and mutants."
 
-# What .ci/run adds to `make check` and `make test-compiled`. Property tests get more examples.
-# Collecting the modules that only the compiled build runs would take each worker several seconds.
+# What .ci/run adds to `make check`, `make test` and `make test-compiled`. Property tests get more
+# examples. Collecting the modules that only the compiled build runs would take each worker seconds.
 IGNORE_COMPILED = $(addprefix --ignore=,$(shell grep -rsL 'mark\.plain' --include='test_*.py' $(COMPILED_TESTS)))
 test-gate: .venv/dev.stamp .venv/bin/uv
-	@HYPOTHESIS_PROFILE=ci $(PYTEST) -m "not (static or compiled or mutant or soak)" $(IGNORE_COMPILED) $(ARGS)
+	@HYPOTHESIS_PROFILE=ci $(PYTEST) $(IGNORE_COMPILED) \
+	  -m "(hypothesis or not quick) and not (static or compiled or mutant or soak)" $(ARGS)
 
 # The tests in virtual time, against the compiled modules of a wheel (see setup.py).
 # The directories only save collection time: the marker, set in tests/conftest.py, selects the tests.

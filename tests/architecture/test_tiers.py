@@ -72,10 +72,7 @@ def make(tmp_path):
     ("target", "expected"),
     [
         ("test", {"test_quick", "test_property"}),
-        (
-            "test-gate",
-            {"test_quick", "test_gate", "test_property", "test_new", "test_plain", *SWEPT},
-        ),
+        ("test-gate", {"test_gate", "test_property", "test_new", "test_plain", *SWEPT}),
     ],
 )
 def test_the_list_and_the_markers_select_a_tier(make, tmp_path, target, expected):
