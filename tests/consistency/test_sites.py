@@ -43,8 +43,9 @@ MUTANTS = [
     ),
     Mutant(
         "each site serves its own queue",
-        {(DemandPublisher, "list_contested"): lambda self, site, features: None},
+        {(DemandPublisher, "list_contested"): lambda self, site, features: {}},
         first_seed=545,
+        killed_by="out of turn",
     ),
     Mutant(
         "the parent recalls no spare seats",

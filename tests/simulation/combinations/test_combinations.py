@@ -14,6 +14,7 @@ from licraft.schema.checkouts import HeartbeatResult
 from licraft.server.checkout import license_proofs
 from licraft.server.checkout.failover import FailoverHandler
 from licraft.server.seats.grants import GrantManager
+from simulation.checkers.live_claims import LiveClaims
 from simulation.combinations.run import generate_operations, make_plan, run_plan
 from simulation.trace import Trace
 
@@ -77,6 +78,13 @@ MUTANTS = [
         "failover-drops-the-claim",
         {(checkout_moves, "move_claim"): drop_claim},
         first_seed=26,
+        killed_by="takes the running checkout .* for an ended one",
+    ),
+    Mutant(
+        "failover-drops-the-claim-and-its-proof",
+        # `LiveClaims` would end the run before the next heartbeat shows the loss.
+        {(checkout_moves, "move_claim"): drop_claim, (LiveClaims, "check"): lambda self, entry: ""},
+        first_seed=92,
         killed_by="has lost its proof",
     ),
     Mutant(
