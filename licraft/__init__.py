@@ -4,4 +4,4 @@ Import `licraft.client` to check out licenses from an application, and `licraft.
 pools inside your own tests. This module itself imports nothing.
 """
 
-__version__ = "2.0.0.dev0"
+__version__ = "2.0.0"
