@@ -40,6 +40,7 @@ SETUP = SetupRecord(
 @contextlib.contextmanager
 def desktop(folder):
     """Act as the user whose files are in `folder`, always on the same machine and boot."""
+    folder = folder.absolute()  # With a relative path, the real home directory would be used.
     environ = {"XDG_STATE_HOME": str(folder / "state"), "XDG_CONFIG_HOME": str(folder / "config")}
     with (
         mock.patch.dict(os.environ, environ, clear=True),
