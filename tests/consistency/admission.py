@@ -203,6 +203,7 @@ def follow(state, request, route, seats=None):
         if not holding.is_booking:
             kinds = new.kinds | {code.options for code in holding.codes}
             new = replace(new, uses=new.uses | {terms.use_of_place(claim)}, kinds=kinds)
+            new = replace(new, provers=new.provers | {claim.prover} - {""})
         state = state.swap_user(old, new)
     return state
 

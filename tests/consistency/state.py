@@ -130,6 +130,8 @@ class NamedUser(Terse):
     uses: frozenset[Claim] = frozenset()
     kinds: frozenset[tuple] = frozenset()
     """The sets of options for which the user may have a place."""
+    provers: frozenset[str] = frozenset()
+    """The vendor keys whose proofs the user has ever got."""
     removal: Timer | None = None
     removed_hour: float = inf
     free_hour: float = inf

@@ -41,7 +41,28 @@ def check_named_users(state, claim):
         possible = len(earlier) + removed >= places
     else:
         possible = not (codes_with_a_place(state, claim) or _has_spare_places(state, claim))
-    return obstacle_if("named_users", claim.feature, certain, possible)
+    found = obstacle_if("named_users", claim.feature, certain, possible)
+    if own and claim.prover and claim.prover not in own.provers:
+        found += _check_first_proof(state, claim)
+    return found
+
+
+def _check_first_proof(state, claim):
+    """A user's first proof needs a place of its key beside all who hold one (license-terms.rst).
+
+    A place that was used only without proofs keeps nothing of the key. It is not known which
+    programs on a shared or lingering seat had the proof.
+    """
+    proved = [each for each in state.users_of(claim.counted) if claim.prover in each.provers]
+    held = [each for each in state.holdings_of(claim.counted) if each.claim.prover == claim.prover]
+    surely = {each.clients[0].user for each in held if len(each.holders) == 1}
+    surely &= {each.user for each in proved if not each.removal}
+    maybe = {client.user for each in held for client in each.clients} & {u.user for u in proved}
+    for _, selling in _list_scarce_terms(state, claim, "prover"):
+        places = sum(code.named_users for code in selling)
+        yield from obstacle_if(
+            "named_users", claim.feature, len(surely) >= places, len(maybe) >= places
+        )
 
 
 def _list_scarce_terms(state, claim, *names):

@@ -233,6 +233,30 @@ TRACES = {
         install(old, again := replace(new, id="again", offline_hours=60 * 24)),
         granted(ask("r2", BOB, version=2), again),
     ),
+    **{
+        f"a named user's first proof is {name}": (
+            kind,
+            install(basic := replace(BASIC, named_users=1), pro := replace(PRO, named_users=1)),
+            granted(ask("r1", ANN, edition="pro", proof=VENDOR), pro),
+            granted(ask("r2", BOB, edition="basic"), basic),
+            install(basic, replace(pro, id="resold", signer=RESELLER)),
+            *last,
+        )
+        for name, (kind, *last) in {
+            "one more than its key has places": (
+                "granted despite named_users",
+                granted(ask("r3", BOB, proof=VENDOR), replace(BASIC, named_users=1)),
+            ),
+            "denied although nobody runs with its key": (
+                "denied with not_licensed for no reason",
+                check_in("r1"),
+                (
+                    ask("r3", BOB, proof=VENDOR),
+                    v.Denied("r3", "not_licensed", "named_users", "cad"),
+                ),
+            ),
+        }.items()
+    },
     "a renewal that names a later copy of its code blocks another edition": (
         "denied with no_seats for no reason",
         install(basic := replace(BASIC, support="26"), pro := replace(PRO, support="26")),
