@@ -2,6 +2,11 @@
 # `simulation`, and fails if one passes, or fails without its `error`. tests/README.rst has the
 # rule for other seeds, and docs/reference/known-faults.rst describes the faults for users.
 # The known denials after ordinary sales need no seed, and are in tests/terms/ordinary_denials.txt.
+# Two more faults of the class `late` have a test instead of a seed:
+# * A slow election interrupts the probes of a flapping server, so its probation starts again. The
+#   simulation reports "no server waits". See tests/scenario/failover/test_gray_failures.py.
+# * After a minute of lost responses, a seat that nobody uses stays until it expires.
+#   See tests/property/checkouts/test_seat_machine.py.
 #
 # class:
 #   excess     more is granted than was sold
@@ -66,12 +71,6 @@ consistency --sites:
     fault: A later request is served first at a site whose feature has several codes.
     error: served out of turn
 
-simulation:
-  - seed: 20270104062
-    class: late
-    fault: A slow election interrupts the probes of a flapping server, so its probation starts again and ends 3 s too late.
-    error: no server waits
-
 simulation --scenario sites:
   - seed: 20270105021
     class: order
@@ -79,11 +78,6 @@ simulation --scenario sites:
     error: "unfair: "
 
 # For property tests, the seed is that of --hypothesis-seed, with the profile `soak`.
-tests/property/checkouts/test_seat_machine.py::TestSeats::runTest:
-  - seed: 20270101
-    class: late
-    fault: After six lost responses, a seat that nobody uses stays until it expires.
-
 tests/property/checkouts/test_waiting_machine.py::TestOrder::runTest:
   - seed: 20270102
     class: order

@@ -26,7 +26,7 @@ from support.state.strategies import servers
 from licraft.client.checkouts import heartbeats
 from licraft.client.checkouts.checkout import CheckoutRequester
 from licraft.client.checkouts.held_seats import CheckoutManager
-from licraft.client.checkouts.orphaned_grants import OrphanedGrants
+from licraft.client.checkouts.orphaned_grants import MAX_ORPHAN_RETRY_S, OrphanedGrants
 from licraft.client.checkouts.seats import HeldCheckout
 from licraft.client.checkouts.validity import SeatState, SeatValidity
 from licraft.client.network.servers import ServerSelector
@@ -529,6 +529,27 @@ def test_the_checkin_of_an_unconfirmed_grant_does_not_end_the_seat_of_its_retry(
             machine.wait(0.5)
             machine.nobody_relies_on_what_another_may_have()
         assert machine.valid()
+    finally:
+        machine.teardown()
+
+
+def test_a_grant_whose_responses_are_lost_for_a_minute_stays_until_it_expires():
+    """A known fault: each attempt to check the grant in renews it, and then the client gives up."""
+    machine = SeatMachine()
+    server, *others = NAMES
+    try:
+        machine.change(server, "mute")
+        for other in others:
+            machine.change(other, "refuses")
+        machine.check_out(0.0, None)
+        machine.run(80.0)
+        machine.change(server, "up")
+        machine.run(2 * MAX_ORPHAN_RETRY_S)
+        assert not machine.asking
+        assert not machine.held
+        assert machine.pool.alive(machine.now()), "the fault is fixed, so invert this check"
+        machine.run(TTL_S)
+        assert not machine.pool.alive(machine.now())
     finally:
         machine.teardown()
 

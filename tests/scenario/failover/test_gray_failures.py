@@ -253,6 +253,24 @@ async def test_a_flapping_server_comes_up_early_if_the_pool_needs_it():
         await pool.until(pool.server("beta").may_grant, within_s=2 * LEASE_S)
 
 
+@pytest.mark.gate
+async def test_a_gap_in_leadership_restarts_the_wait_of_a_flapping_server():
+    """A known fault: the server is healthy, but without a leader its probes cannot show that."""
+    async with a_pool() as pool:
+        failing = asyncio.create_task(crash_loop(pool, "beta"))
+        await pool.until(lambda: server_state(pool, "beta").reclaimed, within_s=10 * TTL_S)
+        failing.cancel()
+        monitor = pool.server("beta").lease.health_monitor
+        await pool.until(lambda: 0 < monitor.probation_left_s() < 2 * LEASE_S, within_s=2 * TTL_S)
+        for name in ("alpha", "gamma"):
+            pool.log.isolate(name)
+        await pool.advance(LEASE_S)
+        pool.log.heal()
+        await pool.advance(TTL_S)
+        assert not pool.server("beta").may_grant(), "the fault is fixed, so invert this check"
+        await pool.until(pool.server("beta").may_grant, within_s=TTL_S)
+
+
 async def test_a_server_that_is_restarted_three_times_in_a_row_never_goes_down():
     async with a_pool() as pool:
         await pool.advance(3 * LEASE_S)
