@@ -42,7 +42,7 @@ def check_named_users(state, claim):
     else:
         possible = not (codes_with_a_place(state, claim) or _has_spare_places(state, claim))
     found = obstacle_if("named_users", claim.feature, certain, possible)
-    if own and claim.prover and claim.prover not in own.provers:
+    if claim.prover and not (own and claim.prover in own.provers):
         found += _check_first_proof(state, claim)
     return found
 
@@ -51,7 +51,7 @@ def _check_first_proof(state, claim):
     """A user's first proof needs a place of its key beside all who hold one (license-terms.rst).
 
     A place that was used only without proofs keeps nothing of the key. It is not known which
-    programs on a shared or lingering seat had the proof.
+    programs on a shared or lingering seat had the proof, or at which key an idle user's place is.
     """
     proved = [each for each in state.users_of(claim.counted) if claim.prover in each.provers]
     held = [each for each in state.holdings_of(claim.counted) if each.claim.prover == claim.prover]
@@ -60,8 +60,10 @@ def _check_first_proof(state, claim):
     maybe = {client.user for each in held for client in each.clients} & {u.user for u in proved}
     for _, selling in _list_scarce_terms(state, claim, "prover"):
         places = sum(code.named_users for code in selling)
+        kinds = {code.options for code in selling}
+        placed = {each.user for each in proved if each.kinds <= kinds}
         yield from obstacle_if(
-            "named_users", claim.feature, len(surely) >= places, len(maybe) >= places
+            "named_users", claim.feature, len(surely) >= places, len(maybe | placed) >= places
         )
 
 
