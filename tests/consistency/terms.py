@@ -61,7 +61,7 @@ def _check_first_proof(state, claim):
     for _, selling in _list_scarce_terms(state, claim, "prover"):
         places = sum(code.named_users for code in selling)
         kinds = {code.options for code in selling}
-        placed = {each.user for each in proved if each.kinds <= kinds}
+        placed = {each.user for each in proved if each.kinds & kinds}
         yield from obstacle_if(
             "named_users", claim.feature, len(surely) >= places, len(maybe | placed) >= places
         )
