@@ -51,6 +51,7 @@ async def test_servers_with_seats_in_use_also_tick_rarely():
         assert 0 < ticks["beta"] <= 100
 
 
+@pytest.mark.plain
 async def test_an_idle_server_visits_few_features_and_still_gives_up_seats_at_once():
     names = [f"f{number}" for number in range(150)]
     async with InProcessPool(1) as pool:
