@@ -8,6 +8,7 @@ from support.runner.mutants import Mutant, assert_killed
 from licraft.core.command_outcomes import CommandEffect
 from licraft.core.counting.combinations import CombinationRoom
 from licraft.core.counting.proposed_claim import ProposedClaim
+from licraft.core.counting.seat_matching import SeatMatching
 from licraft.testing import run_virtual
 from terms.oracle import Code, Need
 from terms.resold import BASIC, NEED, OLD_VERSION, OTHER_KEY, PRO, sell_pro_again
@@ -44,7 +45,11 @@ async def test_the_codes_of_one_checkout_share_the_room_in_a_combination():
 
 @pytest.mark.mutant
 def test_a_checkout_exceeds_a_combination_if_each_code_has_its_own_room():
-    changes = {(CombinationRoom, "add"): lambda *_, **__: None}
+    # The matching of holders would also deny this checkout, but it does not apply to all claims.
+    changes = {
+        (CombinationRoom, "add"): lambda *_, **__: None,
+        (CombinationRoom, "seat_holders"): lambda room, *_, **__: SeatMatching(room._terms),
+    }
     play = test_the_codes_of_one_checkout_share_the_room_in_a_combination
     assert_killed(Mutant("shared room", changes, killed_by="excess"), lambda: run_virtual(play()))
 

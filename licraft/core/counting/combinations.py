@@ -13,8 +13,8 @@ There is one exception. If a renewal has dropped an option that only older codes
 codes keep their seats, provided that the old holder has a seat of the renewal
 (`core.licenses.renewals`).
 
-A new seat must also leave a holder whose options are gone a seat of some code with its version,
-and with its key if both have a proof. Otherwise they could not all be started again.
+A new seat must also leave each holder a seat of some code with its version and those of its options
+that are on sale, and with its key if both have a proof. Otherwise they could not all be restarted.
 """
 
 from collections import Counter
@@ -181,23 +181,44 @@ class CombinationRoom:
         missing = frozenset[str]().union(*(options for options, _ in runs)) - has
         return len(missing) + max([newest, *(position for _, position in runs)]) - newest
 
-    def list_choices(self, holder: Holder, new: RunningTerms, provable: SeatsByTerms) -> Choices:
-        """Return the terms under which a holder could be started again beside a `new` seat.
+    def list_choices(
+        self, holder: Holder, new: RunningTerms, provable: SeatsByTerms
+    ) -> tuple[Choices, Choices]:
+        """Return the terms of which a `new` seat must leave a holder one, and its second choices.
 
         Its proof matters only if that seat has one too, from the same `provable` codes.
         """
         runs = self._list_runs(holder)
         options = frozenset[str]().union(*(options for options, _ in runs))
         oldest = max(position for _, position in runs)
-        if holder in self._displaced and holder != (new,) and self.is_scarce(options):
-            # It already blocks a code with its options. Only a rival must leave it a second one.
-            options = frozenset()
-            oldest = min(oldest, self._sold.find_position(new.version))
+        has_second_choice = holder in self._displaced and (
+            self.is_scarce(options)
+            or any(self._editions.are_same(holder[0].options, its) for its in self._sold.by_options)
+        )
         options = options.difference(*self._find_renewals(holder[0].options).values())
         is_rival = new.signer is not None and any(each.signer == new.signer for each in holder)
         keys = dict(provable if is_rival else self._terms)
-        fitting = (key for key, its, at in self._sold_terms if options <= its and at >= oldest)
-        return tuple(key for key in fitting if key in keys)
+        sold = [each for each in self._sold_terms if each[0] in keys]
+        second: Choices = ()
+        if has_second_choice:
+            # It blocks a code with its options. Only a rival must leave it another one's version.
+            contested = min(oldest, self._sold.find_position(new.version))
+            oldest = min(oldest, max([contested, *(at for _, its, at in sold if its == options)]))
+            second = tuple(key for key, _, at in sold if at >= contested)
+        return tuple(key for key, its, at in sold if options <= its and at >= oldest), second
+
+    def seat_holders(self, new: RunningTerms, provable: SeatsByTerms) -> SeatMatching:
+        """Return the seats that a `new` one must leave to the holders. See `list_choices`."""
+        matching, left = SeatMatching(self._terms), Counter[Choices]()
+        wishes = ((self.list_choices(each, new, provable), n) for each, n in self._holders.items())
+        # All servers must leave the same holders over, and those without a second choice last.
+        for (first, second), count in sorted(wishes, key=lambda each: each[0][::-1]):
+            if len(first) < len(self._terms):  # The feature's total counts the others.
+                left[second] += count - matching.take(first, count)
+        for second, count in left.items():
+            if len(second) < len(self._terms):
+                matching.take(second, count)
+        return matching
 
     @cached_property
     def _sold_terms(self) -> list[tuple[str, _Options, int]]:
@@ -429,12 +450,8 @@ def _limit_combinations(
     holders, own, editions = dict(other_seats), dict(own_seats), editions_key.editions
     licensed = CombinationRoom(claim.feature, claim.licensed, holders, editions, dict(claim.held))
     rooms = [(licensed, own)]
-    matching = SeatMatching(claim.licensed)
     needs = RunningTerms("", claim.version, claim.signer if claim.is_proved else None)
-    for holder, count in other_seats if is_matched else ():
-        choices = licensed.list_choices(holder, needs, claim.provable)
-        if len(choices) < len(claim.licensed):  # The feature's total counts the others.
-            matching.take(choices, count)
+    matching = licensed.seat_holders(needs, claim.provable) if is_matched else None
     if claim.is_proved:
         rivals, proved = (select_proved(its, claim.signer, claim.foreign) for its in (holders, own))
         room = CombinationRoom(claim.feature, claim.provable, rivals, editions, dict(claim.proved))
@@ -459,9 +476,9 @@ def _limit_combinations(
     found = {}
     for key, count in dict([*whole, *free]).items():
         found[key] = count_room(key, count)
-        if is_matched and found[key] > 0:
+        if matching and found[key] > 0:
             new = wanted[key][0]._replace(signer=needs.signer)
-            choices = licensed.list_choices((new,), new, claim.provable)
+            choices, _ = licensed.list_choices((new,), new, claim.provable)
             found[key] = matching.take(choices, found[key])
         for room, _ in rooms if found[key] > 0 else ():
             room.add(wanted[key][0], found[key])

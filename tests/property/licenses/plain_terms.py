@@ -195,17 +195,26 @@ def limit_combinations(state, free, claim, old):
 
     sold, wishes = dict(claim.licensed), Counter()
     needs = RunningTerms("", claim.version, None if claim.proofs is None else claim.signer)
-    for holder, count in holders.items():
-        if len(choices := rooms[0][0].list_choices(holder, needs, claim.provable)) < len(sold):
-            wishes[choices] += max(0, count)
 
-    def seat(key, count):
+    def take(choices, count):
         before = count_unseated(sold, wishes)
-        new = find_wanted(key)[0]._replace(signer=needs.signer)
-        choices = rooms[0][0].list_choices((new,), new, claim.provable)
         count -= count_unseated(sold, wishes + Counter({choices: count})) - before
         wishes[choices] += count
         return count
+
+    kinds = [(rooms[0][0].list_choices(h, needs, claim.provable), n) for h, n in holders.items()]
+    left_over = [
+        (second, count - take(first, count))
+        for (first, second), count in sorted(kinds, key=lambda each: each[0][::-1])
+        if len(first) < len(sold) and count > 0
+    ]
+    for second, count in left_over:
+        if len(second) < len(sold):
+            take(second, count)
+
+    def seat(key, count):
+        new = find_wanted(key)[0]._replace(signer=needs.signer)
+        return take(rooms[0][0].list_choices((new,), new, claim.provable)[0], count)
 
     is_matched = state.version >= MATCHES_HOLDERS_SINCE and not (old or claim.succeeds)
     whole = next(([each] for each in free if count_room(*each) >= claim.count), [])
