@@ -51,6 +51,8 @@ from licraft.core.seats.pool_held_seats import (
 from licraft.core.seats.quota import QuotaClaim, QuotaState
 
 _DAY_S = 86_400
+_COUNTS_LEASES_SINCE = 9
+"""The state version from which an extension must fit today beside leases that end before it."""
 
 
 def judge_period(
@@ -360,7 +362,10 @@ class _Holding:
             running = self._count_lent_seats(since_s)
         used = running + held - (stored.idle_count if stored else 0)
         if used + count > maximum >= count:
-            used = running + sum(each.idle_count for _, each in self._iter_lasting(since_s))
+            # A lease stands for a site's running programs, which outlast its current period.
+            has_leases = is_today and self._state.version >= _COUNTS_LEASES_SINCE
+            lasting = self._iter_lasting(since_s, has_leases=has_leases)
+            used = running + sum(each.idle_count for _, each in lasting)
         return make_quota(QuotaKind.SEATS, "", maximum, used, count)
 
     def _count_lent_seats(self, since_s: int) -> int:
@@ -402,11 +407,15 @@ class _Holding:
             other_claims.adjust_counters(claim, 1)
         return other_claims
 
-    def _iter_lasting(self, since_s: int) -> Iterator[tuple[str, PoolHeldSeats]]:
+    def _iter_lasting(
+        self, since_s: int, *, has_leases: bool = False
+    ) -> Iterator[tuple[str, PoolHeldSeats]]:
         job = job_of_checkout(self._id)  # All seats of a booking are extended together.
         for id, holding in self._state.pool_held.items():
             is_sibling = job and job_of_checkout(id) == job
-            is_lasting = (holding.until_s > since_s or is_sibling) and not holding.written_off
+            is_lease = has_leases and holding.purpose is HoldPurpose.SITE
+            is_lasting = holding.until_s > since_s or is_sibling or is_lease
+            is_lasting = is_lasting and not holding.written_off
             if is_lasting and holding.feature == self._holding.feature and id != self._id:
                 yield id, holding
 
