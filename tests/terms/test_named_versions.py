@@ -109,3 +109,15 @@ async def test_of_three_who_ask_at_once_one_gets_the_place_beside_hers():
         requests = (w.pool.checkout(name, request_for(name, version="2")) for name in w.pool.names)
         responses = await asyncio.gather(*requests)
         assert sum(isinstance(body, Authorization) for _, body in responses) == 1
+
+
+async def test_a_user_whose_place_was_upgraded_keeps_a_second_one_of_her_old_edition():
+    upgrade = Code(1, "max", 2, replaces=PRO)
+    async with open_world("pool", "named") as w:
+        await w.install((OLD_PRO, PRO))
+        first = await w.take(Need("pro", 2))
+        await w.install((OLD_PRO, upgrade))
+        assert await w.take(Need("pro"))
+        await w.leave(first)
+        await w.install((OLD_PRO, upgrade, Code(1, "basic")))
+        assert not await w.take(Need("pro"), "bob")

@@ -6,7 +6,7 @@ places. One who has not used a class yet has a single place, of whichever class 
 """
 
 from collections import Counter
-from collections.abc import Container, Iterable
+from collections.abc import Container, Iterable, Mapping
 from dataclasses import replace
 from functools import partial
 
@@ -195,6 +195,30 @@ def _move_places(
     names.users[name] = replace(user, used=tuple(dict.fromkeys(used)))
 
 
+def list_double_places(names: NamedUserList) -> dict[str, list[Place]]:
+    """Return the places of the users who have more than one."""
+    return {
+        name: [Place(names.classes[i].options, names.classes[i].version) for i in user.classes]
+        for name, user in names.users.items()
+        if len(user.classes) > 1
+    }
+
+
+def restore_double_places(names: NamedUserList, before: Mapping[str, list[Place]]) -> None:
+    """Give back the places that users had beside one of a renewal, which has stood in for both.
+
+    Such a place belongs to another order with the renewed code's options, and may be in use.
+    """
+    for name, places in before.items():
+        for place in places:
+            user = names.users[name]
+            held = {names.classes[each].options for each in user.classes}
+            kept = held.intersection(each.options for each in places)
+            if names.has_room and not kept.isdisjoint(names.successors.get(place.options, ())):
+                classes = _reenter(names, user.classes, place, must_fit=True, is_exact=True)
+                names.users[name] = replace(user, classes=classes)
+
+
 def redistribute_places(names: NamedUserList) -> None:
     """Give all users the places that they have used, as far as the license now allows.
 
@@ -257,10 +281,15 @@ def _list_used(names: NamedUserList, user: NamedUser) -> list[Place]:
 
 
 def _reenter(
-    names: NamedUserList, held: tuple[int, ...], place: Place, *, must_fit: bool
+    names: NamedUserList,
+    held: tuple[int, ...],
+    place: Place,
+    *,
+    must_fit: bool,
+    is_exact: bool = False,
 ) -> tuple[int, ...]:
     """Count a user in the class of a used place, or an older version's. Return the classes."""
-    current = names.list_current_options(place.options)
+    current = (place.options,) if is_exact else names.list_current_options(place.options)
     if place.is_proved or any(names.classes[each].options in current for each in held):
         return held
     for options in current:

@@ -129,7 +129,10 @@ def free_time_after_removal_s(state: PoolState, user: NamedUser) -> int:
 
 
 def _redistribute_places(state: PoolState, feature: str) -> None:
-    named_places.redistribute_places(state.named_users[feature])
+    names = state.named_users[feature]
+    before = named_places.list_double_places(names) if state.version >= RUNNING_USERS_SINCE else {}
+    named_places.redistribute_places(names)
+    named_places.restore_double_places(names, before)
     named_combinations.record_unplaced(state, feature)
 
 
@@ -189,9 +192,12 @@ def sync_lists_with_license(state: PoolState) -> None:
         has_classes = state.version >= TakePlaces.SINCE
         names.keeps_proofs = state.version >= COVERS_HOLDERS_SINCE
         history = feature if state.version >= REPLACES_SINCE else ""
+        before = {}
         if state.version >= RUNNING_USERS_SINCE:
+            before = named_places.list_double_places(names)
             named_places.merge_used_places(names, state.editions)
         named_places.set_classes(names, classes if has_classes else (), state.editions, history)
+        named_places.restore_double_places(names, before)
         named_combinations.record_unplaced(state, feature)
         if not (names.limit or names.users):
             del lists[feature]
