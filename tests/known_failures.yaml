@@ -39,6 +39,11 @@ consistency:
     class: denial
     fault: Holders of a replaced code block both the code with their edition and the code with their version, which a proof needs.
     error: denied with no_seats for no reason
+  - seed: 20270109350
+    class: denial
+    fault: A named user's place follows a replacement with another edition, and the old edition then takes a second place.
+      The views rightly show both, and the second is not free for others.
+    error: wrong assigned in the API
 
 consistency --sites:
   - seed: 20270260
