@@ -25,6 +25,7 @@ from licraft.reports.model.periods import ReportPeriod
 from licraft.reports.model.site_usage import list_first_events
 from licraft.schema.checkouts import AuthorizationList
 from licraft.schema.named_users import NamedUserCounts
+from licraft.schema.pool import PoolView
 from licraft.schema.usage_report import OWN_USAGE, SiteUsageLog, UsageLogFile
 from licraft.server.usage.held_checkouts import collect_held_checkouts
 from licraft.util.clock import format_timestamp
@@ -218,12 +219,18 @@ def _prepend_simulated_usage(
 def fetch_longest_log(
     pool_options: PoolOptions, begin: datetime, purpose: str = "", *, with_sites: bool = False
 ) -> UsageLogs:
-    """Fetch the usage log since `begin`, from a server whose log reaches back furthest."""
+    """Fetch the usage log since `begin`, from a server whose log reaches back furthest.
+
+    A server that is cut off or removed misses the latest events, so it is the last choice.
+    """
     now = datetime.now(UTC)
     begun: dict[str, datetime] = {}
+    cut_off = set()
     errors = []
     for url in pool_options.urls:
         try:
+            if len(pool_options.urls) > 1 and _is_cut_off(pool_options, url):
+                cut_off.add(url)
             begun[url] = min(
                 first_and_last_event_times(_fetch_first_lines(pool_options, url, purpose)),
                 default=now,
@@ -231,11 +238,11 @@ def fetch_longest_log(
         except PoolUnavailable as error:
             errors.append(str(error))
             continue
-        if begun[url] <= begin:
+        if begun[url] <= begin and url not in cut_off:
             break
     if not begun:
         raise PoolUnavailable("; ".join(errors))
-    url = min(begun, key=begun.__getitem__)
+    url = min(begun, key=lambda each: (each in cut_off, begun[each]))
     since = begin.astimezone(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
     log = _stream_log_lines(pool_options, url, since)
     sites = _fetch_site_logs(pool_options, url) if with_sites else []
@@ -247,6 +254,15 @@ def fetch_longest_log(
         sites=sites,
         read_site=lambda name: _fetch_log_parts(pool_options, url, since, name),
     )
+
+
+def _is_cut_off(pool_options: PoolOptions, url: str) -> bool:
+    body = b"".join(stream_response_body(pool_options, url, "/v1/pool"))
+    try:
+        view = msgspec.json.decode(body, type=PoolView)
+    except msgspec.DecodeError:
+        raise PoolUnavailable(f"{url}: is not a license server") from None
+    return view.leader is None or view.state in ("removed", "refused")
 
 
 def _fetch_first_lines(pool_options: PoolOptions, url: str, purpose: str) -> bytes:

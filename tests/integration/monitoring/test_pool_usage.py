@@ -8,6 +8,8 @@ import time
 
 from support.real.processes import SHORT_LEASE_S, ServerPool, wait_for
 
+from licraft.cli.backup.archive import read_usage_chunks
+
 pytest_plugins = ["support.real.pool_fixtures"]
 
 
@@ -76,6 +78,25 @@ def test_usage_of_a_lost_server_is_in_the_logs_of_the_others(make_pool, tmp_path
 
     pool.kill("beta")  # Without quorum alpha cannot grant, but it still reports.
     assert cad_usage(pool, at="alpha")["requests"] == 2
+
+
+def test_reports_and_backups_pass_over_a_server_that_has_left(make_pool, tmp_path):
+    pool = make_pool({"cad": 6}, lease_s=SHORT_LEASE_S)
+    assert pool.ask("alpha", "DELETE", "/v1/servers/gamma").status in (200, 204)
+    wait_for(lambda: pool.get("gamma", "/v1/pool")["state"] == "removed", 60, "gamma has left")
+    pool.checkin("alpha", pool.grant("alpha", id="late").body["token"])
+    for name in ("alpha", "beta"):
+        wait_for(lambda name=name: '"late"' in usage_log_of(pool, name), 20, f"{name} knows")
+    (file,) = (pool.directory / "data/gamma/usage").glob("usage-*")
+    log = file.read_text()
+    first = json.loads(log.partition("\n")[0])["time"]
+    file.write_text(log.replace(first, first[:11] + "00:00:00.000000Z", 1))  # It begins earliest.
+
+    servers = ",".join(pool.urls[name] for name in ("alpha", "gamma", "beta"))
+    assert cad_usage(pool, LICRAFT_SERVERS=servers)["requests"] == 1
+    done = pool.licraft("pool", "save", str(tmp_path / "acme.tgz"))
+    assert done.returncode == 0, done.stderr
+    assert b'"late"' in b"".join(read_usage_chunks(tmp_path / "acme.tgz"))
 
 
 def usage_log_of(pool: ServerPool, name: str) -> str:
