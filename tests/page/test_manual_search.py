@@ -10,9 +10,7 @@ import pytest
 expect = pytest.importorskip("playwright.sync_api").expect
 pytestmark = pytest.mark.gate
 
-ROOT = Path(__file__).resolve().parents[2]
-MANUAL = ROOT / "build/docs"
-"""The output of `make docs`. Sphinx builds only the pages that have changed since."""
+DOCS = Path(__file__).resolve().parents[2] / "docs"
 # A language model wrote these queries without seeing the manual, apart from the first.
 PAGES = {
     "change the port": "operate/operations",
@@ -41,13 +39,14 @@ PAGES = {
 
 # Sphinx fetches each result's page for an excerpt, which a browser refuses for local files.
 @pytest.mark.browser_errors("console: Fetch API cannot load file:.*", "script: .*Failed to fetch.*")
-def test_the_right_page_is_among_the_first_three_results(browser):
+def test_the_right_page_is_among_the_first_three_results(browser, tmp_path):
     pytest.importorskip("sphinx")
-    subprocess.run([sys.executable, "-m", "sphinx", "-q", ROOT / "docs", MANUAL], check=True)
+    # An incremental build would drop the index entries of unchanged pages from the search.
+    subprocess.run([sys.executable, "-m", "sphinx", "-q", DOCS, tmp_path], check=True)
     missed = {}
     with browser.new_page() as page:
         for query, right in PAGES.items():
-            page.goto(f"{(MANUAL / 'search.html').as_uri()}?q={quote(query)}")
+            page.goto(f"{(tmp_path / 'search.html').as_uri()}?q={quote(query)}")
             expect(page.locator("#search-results")).to_contain_text("Search Results")
             links = page.locator("ul.search > li > a").all()[:3]
             found = [link.get_attribute("href").partition(".html")[0] for link in links]
