@@ -33,7 +33,7 @@ class Offer:
     order: int = 0
     """`version` and `order` are recorded only for prices."""
     added: int = 0
-    """The change that added it, or last gave it more seats."""
+    """The change that added it, or last gave it more seats or places."""
     ended: int = 0
     """The change that ended it, or 0."""
     ids: tuple[str, ...] = field(default=(), metadata=added_in_version(REPLACES_SINCE))
@@ -45,6 +45,12 @@ class Offer:
     """Once it has ended: the keys of the valid offers that replace its codes."""
     last_gap: int | None = field(default=None, metadata=added_in_version(COMBINATIONS_SINCE))
     """The change that ended it before it was offered again, or 0. None in earlier versions."""
+    concurrent: int = field(default=0, metadata=added_in_version(CARRIES_SINCE))
+    """Its seats, even if it has named users. 0 for prices, at sites and in earlier versions."""
+
+    def exceeds(self, old: Offer) -> bool:
+        """Return whether it sells more seats or more named places than `old`."""
+        return (self.seats or inf) > (old.seats or inf) or 0 < old.concurrent < self.concurrent
 
 
 class InstalledCode(NamedTuple):
@@ -138,8 +144,7 @@ class OfferHistory:
             if old is None or old.ended:
                 offer = replace(new, added=now, since=since.get(key, 0))
             else:
-                has_grown = (new.seats or inf) > (old.seats or inf)
-                offer = replace(new, added=now if has_grown else old.added, since=old.since)
+                offer = replace(new, added=now if new.exceeds(old) else old.added, since=old.since)
             if old is not None and new.last_gap is not None:
                 offer = replace(offer, last_gap=old.ended or old.last_gap or 0)
             offers[key] = offer

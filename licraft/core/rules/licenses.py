@@ -30,6 +30,7 @@ from licraft.core.counting.site_write_offs import (
 )
 from licraft.core.licenses import editions
 from licraft.core.licenses.license import (
+    UNCOUNTED_SEATS,
     CodeStatus,
     LicenseCode,
     compute_entitlements,
@@ -226,7 +227,10 @@ def _list_offers(state: PoolState, statuses: list[CodeStatus]) -> dict[str, Offe
     offers = {}
     for key, own in seats.items():
         count = 1 if is_leased else sum(map(count_sold, own))
-        offers[key] = name_codes(Offer(count, last_gap=last_gap), own)
+        offer = Offer(count, last_gap=last_gap)
+        if state.version >= CARRIES_SINCE and not is_leased:
+            offer = replace(offer, concurrent=min(sum(code.count for code in own), UNCOUNTED_SEATS))
+        offers[key] = name_codes(offer, own)
     for product, codes in prices.items():
         by_price: dict[str, list[LicenseCode]] = {}
         for code in codes:
