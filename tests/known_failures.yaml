@@ -67,6 +67,11 @@ consistency --sites:
     class: denial
     fault: A running seat at a site is denied a newer version, whose seat another site uses for an older one, in a full pool.
     error: denied with no_seats for no reason
+  - seed: 20270110086
+    class: denial
+    fault: A job step is denied a newer version, whose seat a site uses for an older one, in a full pool. The site needs
+      a free seat before it returns that one, and the booking's idle seat is not free.
+    error: left waiting for no reason
   - seed: 20270106203
     class: denial
     fault: A site does not extend an offline seat just after seats were retired, although a checkin at the parent has made room.
