@@ -1,5 +1,6 @@
 """The administrator's changes to /etc/licraft, which deploying the pool directory would undo."""
 
+import os
 import stat
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -16,6 +17,7 @@ from licraft.util.atomic_files import write_atomically
 from licraft.util.portable.accounts import change_owner
 
 INSTALLED_CONFIG = SYSTEM_CONFIG_DIR / "server.yaml"
+_PUBLIC_SUFFIXES = (".crt", ".pub")
 
 
 def is_installed(layout: Layout) -> bool:
@@ -92,10 +94,13 @@ def keep_directory_mode(layout: Layout, advice: list[str]) -> Iterator[None]:
     """Give /etc/licraft its owner and mode back after the block, unless the server is locked out.
 
     A release before 1.1 has left no record of installed files, and its own mode is not kept.
+    Without a record, the deployment closes the directory and takes other users' access to its
+    files away. Certificates and public keys that they could read get that access back.
     """
     directory = SYSTEM_CONFIG_DIR
     old = directory.stat() if is_installed(layout) else None
     has_record = any(directory.glob(own_files.RECORD_PATTERN))
+    public = _stat_public_files(directory) if old and old.st_mode & stat.S_IXOTH else {}
     yield
     if old is None or old.st_mode & stat.S_IWOTH:
         return
@@ -105,8 +110,21 @@ def keep_directory_mode(layout: Layout, advice: list[str]) -> Iterator[None]:
     if is_open or (old.st_mode & stat.S_IXGRP and old.st_gid == directory.stat().st_gid):
         change_owner(directory, old.st_uid, old.st_gid)
         directory.chmod(stat.S_IMODE(old.st_mode))
+        for path in filter(Path.exists, public):
+            change_owner(path, public[path].st_uid, public[path].st_gid)
+            path.chmod(stat.S_IMODE(public[path].st_mode))
         if not is_open:
             advice.append(
                 f"Users of this machine cannot read the files in {directory / 'licenses'}. To let "
                 f"them, run:\nchmod o+x {directory}"
             )
+
+
+def _stat_public_files(directory: Path) -> dict[Path, os.stat_result]:
+    """Return the certificates and public keys that other users may read, but not change."""
+    files = {path: path.lstat() for path in directory.iterdir() if path.suffix in _PUBLIC_SUFFIXES}
+    return {
+        path: status
+        for path, status in files.items()
+        if stat.S_ISREG(status.st_mode) and status.st_mode & stat.S_IRWXO == stat.S_IROTH
+    }

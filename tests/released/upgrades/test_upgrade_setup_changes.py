@@ -39,6 +39,9 @@ def test_a_repeated_setup_keeps_changes_to_files_and_units(tmp_path):
         "rm -r /opt/licraft",
         f"{sys.executable} -m licraft setup --pool office --address 127.0.0.1",
         *list_steps(FILES, "licraft setup --yes"),
+        "rm /etc/licraft/.installed-*; chmod 644 /etc/licraft/admin.token",  # 1.0 kept no record.
+        "licraft setup --yes",
+        "test $(cd /etc/licraft; stat -c %a . ca.crt admin.token | paste -sd,) = 2755,644,640",
         f"systemctl enable --now {TIMER}; echo damaged > /etc/licraft/alpha.crt",
         *list_steps([NO_BACKUP_ALERT, WRAPPER, CLOSED_DIRECTORY], "licraft setup --yes"),
         "cmp /etc/licraft/alpha.crt /var/lib/licraft-pool/alpha.crt && grep alpha.crt printed",
