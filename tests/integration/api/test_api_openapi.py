@@ -10,6 +10,7 @@ import threading
 from concurrent.futures import Future
 from pathlib import Path
 
+import httpx
 import msgspec
 import pytest
 import uvloop
@@ -139,6 +140,27 @@ def port():
     yield port
     stop()
     thread.join(timeout=20)
+
+
+def test_the_fake_server_serves_the_example_of_every_route(port):
+    """Otherwise only the soak would show that a new route is missing in the fake."""
+    paths = build_openapi_document()["paths"]
+    statuses = {}
+    with httpx.Client(base_url=f"http://127.0.0.1:{port}", trust_env=False, timeout=30) as client:
+        for route in ROUTES:
+            path = route.path.format(**{p.name: p.example for p in route.parameters})
+            query = {p.name: p.example for p in route.parameters if p.location == "query"}
+            query.pop("index", None)  # The fake never reaches it.
+            headers = {"Authorization": f"Bearer {ADMIN}"}
+            body = None
+            if described := paths[route.path][route.method.lower()].get("requestBody"):
+                ((headers["Content-Type"], content),) = described["content"].items()
+                example = content["example"]
+                body = example if isinstance(example, str) else json.dumps(example)
+            statuses[route.name] = client.request(
+                route.method, path, params=query, headers=headers, content=body
+            ).status_code
+    assert [name for name, status in statuses.items() if status == 500] == []
 
 
 @pytest.mark.soak

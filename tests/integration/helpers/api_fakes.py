@@ -26,6 +26,7 @@ from licraft.schema.bookings import (
     BookingRequest,
     BookingView,
 )
+from licraft.schema.changes import ChangePreview
 from licraft.schema.checkout_dry_run import Check
 from licraft.schema.checkouts import (
     Authorization,
@@ -102,6 +103,7 @@ from licraft.schema.servers import (
 from licraft.schema.site_status import ParentView, SiteList, SiteView
 from licraft.schema.sites import SiteChange, SiteFile, SiteReply
 from licraft.schema.usage_report import Counting
+from licraft.server.admin.previews.plans import ChangePlan
 from licraft.server.checkout.checkout_handler import CheckoutResult
 from licraft.server.checkout.heartbeat import CheckinResult, HeartbeatsResult
 
@@ -155,6 +157,24 @@ def stub_component(**kinds: type) -> SimpleNamespace:
     return SimpleNamespace(**{name: lambda *_, a=a: a for name, a in answers.items()})
 
 
+def stub_planner() -> SimpleNamespace:
+    """Return a stub of both planners, whose changes have the API's example as their preview."""
+
+    def preview() -> ChangePreview:
+        return msgspec.convert(EXAMPLES["ChangePreview"], ChangePreview)
+
+    def plan(*_: object, **__: object) -> ChangePlan:
+        message = EXAMPLES["ChangeResult"]["message"]
+        return ChangePlan(preview(), "", lambda: asyncio.sleep(0, message))
+
+    awaited = "plan_release", "plan_revocation", "plan_move_to_front", "plan_user_removal"
+    return SimpleNamespace(
+        **dict.fromkeys(("plan_booking_end", "plan_write_off", "plan_drain"), plan),
+        **dict.fromkeys((*awaited, "plan_stop"), lambda *_, **__: asyncio.sleep(0, plan())),
+        preview_revocations=lambda *_: asyncio.sleep(0, preview()),
+    )
+
+
 class FakeLicenseServer:
     """A stand-in for `LicenseServer` that chooses each checkout response by feature name.
 
@@ -175,6 +195,9 @@ class FakeLicenseServer:
         # With these mocks, `GET /metrics` reports no servers and no features.
         self.engine = self.lease = self.state = self.grants = MagicMock()
         self.engine.status().syncs = self.state.uplink = None
+        self.state.contact_for.return_value = ""
+        self.state.secret = b""
+        self.state.audit.count = 0
         self.policy_evaluator = self.product_views = MagicMock()
         denials = MagicMock(list_recent=self.latest_denials)
         self.activity = SimpleNamespace(
@@ -258,12 +281,16 @@ class FakeLicenseServer:
             notifier=stub_component(list_notifications=NoticeList, send_test=NoticeList),
             settings_restorer=stub_component(preview=SettingChanges, apply_settings=SettingChanges),
             process_control=stub_component(read_log=ServerLog),
+            seat_planner=stub_planner(),
+            server_planner=stub_planner(),
             policy_preview=stub_component(preview=PolicyPreview),
             ldap=stub_component(
                 list_groups=LdapGroupList, list_members=LdapMemberList, sync_now=LdapGroupList
             ),
         )
         self.set_leader_priority = stub_component(change=PriorityAnswer).change
+        users = admin.named_users.list_users()
+        admin.named_users.list_users = lambda _: asyncio.sleep(0, users)
         admin.backups.record_backup = lambda: None
         admin.administrators.remove = admin.administrators.record_refused_token = lambda *_: None
         self.clock = SimpleNamespace(wall=lambda: 0.0)
@@ -471,6 +498,9 @@ class FakeLicenseServer:
         if text.startswith("stale"):
             return Problem(409, "stale_sequence", "not newer", sequence=7)
         return Installed(sequence=8, index=99)
+
+    async def add_license_codes(self, text: str) -> Installed | Problem:
+        return await self.install_license(text)
 
     async def preview_license(
         self, text: str, alone=False, list_holders=None
