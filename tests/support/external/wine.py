@@ -18,6 +18,8 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[3]
 TOOLS = ("wine", "wineserver", "micromamba", "x86_64-w64-mingw32-gcc")
+_PYTHON_VERSION = "3.14"
+"""That of the archive for Windows, because conda-forge has no 3.15 for it."""
 
 _RANDOM_SOURCE = """\
 char __stdcall SystemFunction036(void *buffer, unsigned long length);
@@ -177,8 +179,8 @@ class WindowsWorkstation(WinePrefix):
         packages = self._python / "Lib/site-packages"
         uv = Path(sys.executable).with_name("uv")
         self.boot()
-        self._install_from_conda(self._python, "python=3.12")
-        target = ["--python-platform=x86_64-pc-windows-msvc", "--python-version=3.12"]
+        self._install_from_conda(self._python, f"python={_PYTHON_VERSION}")
+        target = ["--python-platform=x86_64-pc-windows-msvc", f"--python-version={_PYTHON_VERSION}"]
         target += ["--target", packages, "--constraint", ROOT / ".ci/constraints.txt"]
         self._prepare(uv, "pip", "install", *target, "--requirement", ROOT / "setup.cfg", "pip")
         with (ROOT / "setup.cfg").open() as lock:  # Builds share a directory in the source tree.
@@ -187,7 +189,7 @@ class WindowsWorkstation(WinePrefix):
         (packages / "sitecustomize.py").write_text(_SITE_CUSTOMIZATION)
         wheel = Path(shutil.copy(next(self._place.glob("dist/*.whl")), self.home))
         pip = ["-m", "pip", "install", "--no-index", "--no-deps", "--no-compile", wheel.name]
-        self.run("python.exe", *pip)
+        self.run("python.exe", *pip, "--ignore-requires-python")
         # pip's launcher runs the archive at its own end.
         script = io.BytesIO()
         with zipfile.ZipFile(script, "w") as archive:
