@@ -168,6 +168,7 @@ def test_a_pool_receives_what_two_vendors_sell_and_nobody_loses_a_seat(acme):
 
     leader = pool.leader()
     pool.kill(leader)
+    wait_for(lambda: pool.leader() != leader, READY_S, "another server leads")
     cadco.sell("more", "cad", 5, "--version", "1")
     acme.wait_for_codes(4)
     acme.check_seats(15)
