@@ -179,9 +179,9 @@ def run_row(variables, request, tmp_path, monkeypatch):
         yield run_host
 
 
-def install_client_with(*packages):
+def install_client_with(*packages, python=sys.executable):
     """Install `licraft-client` and `packages` in a new environment, and return its Python."""
-    check(sys.executable, "-m", "venv", "venv")
+    check(python, "-m", "venv", "venv")
     check("venv/bin/pip", "install", f"{ROOT}/clients/python[proof]", *packages)
     return "venv/bin/python"
 
@@ -247,7 +247,9 @@ def test_every_kind_of_seat_works_before_the_main_loop_of_tk(run_row):
 @pytest.mark.soak
 def test_every_kind_of_seat_works_in_a_pyinstaller_bundle(run_row):
     Path("bundle.py").write_text(PLAIN)
-    check(install_client_with("pyinstaller"), "-m", "PyInstaller", "--onefile", "bundle.py")
+    # PyInstaller needs a shared libpython. Debian's Python has one, unlike conda-forge's 3.15.
+    python = install_client_with("pyinstaller", python="/usr/bin/python3.11")
+    check(python, "-m", "PyInstaller", "--onefile", "bundle.py")
     shutil.rmtree("venv")
     assert run_row("dist/bundle") == WORKS
 
