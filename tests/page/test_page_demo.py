@@ -21,26 +21,27 @@ pytestmark = pytest.mark.gate
 TIMEOUT_S = 60.0
 
 
-@pytest.mark.browser_errors(OUTAGE)
-def test_a_visitor_controls_the_demo_even_after_killing_the_pages_server(browser, tmp_path):
-    with run_demo(tmp_path) as demo, browser.new_context() as context, Client(demo.urls) as client:
+def open_controls(page, demo):
+    page.set_viewport_size({"width": 1366, "height": 650})  # A laptop, less the browser's bars.
+    page.goto(f"{demo.urls[0]}/#/")
+    page.get_by_role("link", name="Kill a server").click()
+    return page.get_by_role("region", name="Demo controls")
+
+
+def test_a_rush_fills_the_free_pool_and_the_next_one_empties_it(browser, tmp_path):
+    """Simulated users would compete for the free pool, so this demo has none."""
+    with (
+        run_demo(tmp_path, simulate=False) as demo,
+        browser.new_context() as context,
+        Client(demo.urls) as client,
+    ):
         page = context.new_page()
-        page.set_viewport_size({"width": 1366, "height": 650})  # A laptop, less the browser's bars.
-        page.goto(f"{demo.urls[0]}/#/use")
-        expect(page.get_by_role("note")).to_contain_text("Simulated usage")
-        expect(page.get_by_role("region", name="Chart")).to_contain_text("20 licensed")
-
-        page.goto(f"{demo.urls[0]}/#/")
-        page.get_by_role("link", name="Kill a server").click()
-        controls = page.get_by_role("region", name="Demo controls")
-
-        def click(name):
-            controls.get_by_role("button", name=name).click()
+        controls = open_controls(page, demo)
 
         def count_allocated(name):
             return sum(view.servers[name].allocated for view in client.features())
 
-        click("Send a rush to gamma")
+        controls.get_by_role("button", name="Send a rush to gamma").click()
         expect(controls).to_contain_text("from gamma, which has to borrow")
         next_rush = controls.get_by_role("button", name="Send a rush to beta")
         expect(next_rush).to_be_disabled()
@@ -48,10 +49,10 @@ def test_a_visitor_controls_the_demo_even_after_killing_the_pages_server(browser
         note = page.get_by_role("status", name="Rush")
         expect(note).to_contain_text(re.compile(r"gamma borrowed \d+ seats of cad: \d+ from "))
         assert accessibility_problems(page) == []
-        # When the users have left, the free pool fills, and the next rush empties it.
         # Seats that return during the rush may be borrowed again before it ends.
         expect(next_rush).to_be_enabled(timeout=1000 * TIMEOUT_S)
-        expect(note).to_contain_text("has since returned", timeout=1000 * TIMEOUT_S)
+        wait_for(lambda: client.feature("cad").free, TIMEOUT_S, "the free pool has seats")
+        expect(note).to_contain_text("has since returned")
         free_pool = page.get_by_role("row", name="cad").locator("td[data-label='Free pool'] b")
         expect(free_pool).not_to_have_text("0")
         for element in (note, free_pool):
@@ -59,6 +60,20 @@ def test_a_visitor_controls_the_demo_even_after_killing_the_pages_server(browser
         next_rush.click()
         expect(note).to_contain_text(re.compile(r"beta borrowed .* from the free pool"))
         expect(free_pool).to_have_text("0")
+        assert "Traceback" not in demo.read_output()
+
+
+@pytest.mark.browser_errors(OUTAGE)
+def test_a_visitor_controls_the_demo_even_after_killing_the_pages_server(browser, tmp_path):
+    with run_demo(tmp_path) as demo, browser.new_context() as context:
+        page = context.new_page()
+        page.goto(f"{demo.urls[0]}/#/use")
+        expect(page.get_by_role("note")).to_contain_text("Simulated usage")
+        expect(page.get_by_role("region", name="Chart")).to_contain_text("20 licensed")
+        controls = open_controls(page, demo)
+
+        def click(name):
+            controls.get_by_role("button", name=name).click()
 
         click("Kill alpha")
         expect(controls).to_contain_text("If you kill another server, the pool loses its quorum")

@@ -22,13 +22,14 @@ class RunningDemo(NamedTuple):
 
 
 @contextmanager
-def run_demo(directory: Path) -> Iterator[RunningDemo]:
+def run_demo(directory: Path, *, simulate: bool = True) -> Iterator[RunningDemo]:
     """Run a demo with its files below `directory`, and kill it on exit."""
     port, output = free_demo_port(), directory / "output"
     environ = {key: value for key, value in os.environ.items() if not key.startswith("LICRAFT_")}
+    options = ["--port", str(port), *["--simulate"] * simulate]
     with output.open("w") as file:
         process = subprocess.Popen(
-            [sys.executable, "-m", "licraft", "demo", "--simulate", "--port", str(port)],
+            [sys.executable, "-m", "licraft", "demo", *options],
             env=environ | {"TMPDIR": str(directory)},
             stdout=file,
             stderr=subprocess.STDOUT,
