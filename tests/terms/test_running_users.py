@@ -92,3 +92,17 @@ async def test_two_users_who_share_a_seat_block_two_places(loss, fails_over):
         _, response = await pool.checkout(other, request)
         assert not isinstance(response, Authorization)
         assert response.cause == "named_users"
+
+
+async def test_more_seats_for_the_same_named_users_renew_no_other_code():
+    """Two codes have twice the seats of one, because every named-user code here has ten."""
+    basic, pro = Code(1, "basic"), Code(1, "pro", support="27")
+    async with open_world("pool", "named") as w:
+        await w.install((replace(pro, edition="basic", count=2), basic, replace(pro, count=2)))
+        assert await w.take(Need("basic"), "ann")
+        assert await w.take(Need("basic"), "bob")
+        assert await w.take(Need("basic"), "eve")
+        await w._leave_all([use for use in w.uses if not use.support])
+        await w.install((basic, pro, replace(pro, days=(-8, 300))))
+        await w.ask_for_too_much()
+        await w.ask_for_everything()

@@ -47,10 +47,18 @@ class Offer:
     """The change that ended it before it was offered again, or 0. None in earlier versions."""
     concurrent: int = field(default=0, metadata=added_in_version(CARRIES_SINCE))
     """Its seats, even if it has named users. 0 for prices, at sites and in earlier versions."""
+    places_added: int = field(default=0, metadata=added_in_version(CARRIES_SINCE))
+    """What `added` was before only `concurrent` grew, or 0 if `seats` has grown since."""
 
-    def exceeds(self, old: Offer) -> bool:
-        """Return whether it sells more seats or more named places than `old`."""
-        return (self.seats or inf) > (old.seats or inf) or 0 < old.concurrent < self.concurrent
+    def following(self, old: Offer, now: int) -> Offer:
+        """Return a copy that continues the valid offer `old` at the change `now`."""
+        if (self.seats or inf) > (old.seats or inf):
+            added, places_added = now, 0
+        elif 0 < old.concurrent < self.concurrent:
+            added, places_added = now, old.places_added or old.added
+        else:
+            added, places_added = old.added, old.places_added
+        return replace(self, added=added, places_added=places_added, since=old.since)
 
 
 class InstalledCode(NamedTuple):
@@ -144,7 +152,7 @@ class OfferHistory:
             if old is None or old.ended:
                 offer = replace(new, added=now, since=since.get(key, 0))
             else:
-                offer = replace(new, added=now if new.exceeds(old) else old.added, since=old.since)
+                offer = new.following(old, now)
             if old is not None and new.last_gap is not None:
                 offer = replace(offer, last_gap=old.ended or old.last_gap or 0)
             offers[key] = offer
@@ -179,6 +187,11 @@ class OfferHistory:
             return False
         is_renewed = gone.renewals or not gone.ended
         return (kept.since if is_renewed else kept.added) < self._find_end(feature, old)
+
+    def has_only_gained_seats(self, feature: str, old: str, other: str) -> bool:
+        """Return whether `other` has gained no named places since `old` ended, only seats."""
+        kept = self.offers.get(offer_key(feature, other))
+        return kept is not None and 0 < kept.places_added < self._find_end(feature, old)
 
     def list_offered_beside(self, feature: str, old: str) -> list[str]:
         """Return the references of a feature's offers that were valid on the last day of `old`."""

@@ -23,7 +23,7 @@ def find_renewals(feature: str, old: str, sold: Collection[str], editions: Editi
     """Return those of the options `sold` that renew `old` without one that only older codes sell.
 
     A renewal says which code it replaces. If no code has the old options anymore, it can also be a
-    newer code with one of them.
+    newer code with one of them. More seats for the same named users do not make it one.
     """
     history = editions.history
     renewing = history.list_renewing_options(feature, old)
@@ -37,6 +37,7 @@ def find_renewals(feature: str, old: str, sold: Collection[str], editions: Editi
         changed -= set(editions.of(after)).difference(editions.of(before))
     if not changed:
         return {}
+    new = [each for each in new if not history.has_only_gained_seats(feature, old, each)]
     # A code that differs from an older one only in its server options continues that one.
     older = {editions.of(each) for each in sold if each not in new}
     alike = [
