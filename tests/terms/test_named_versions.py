@@ -1,6 +1,7 @@
 """Ann runs pro in version 2, and then only another edition has a place for that version."""
 
 import asyncio
+from contextlib import AsyncExitStack
 from dataclasses import replace
 
 import pytest
@@ -121,3 +122,17 @@ async def test_a_user_whose_place_was_upgraded_keeps_a_second_one_of_her_old_edi
         await w.leave(first)
         await w.install((OLD_PRO, upgrade, Code(1, "basic")))
         assert not await w.take(Need("pro"), "bob")
+
+
+async def test_she_keeps_that_second_place_for_her_offline_seat_after_a_restore():
+    old, other = replace(PRO, offline="30d"), replace(OLD_PRO, offline="30d")
+    upgrade = Code(1, "max", 2, offline="30d", replaces=old)
+    async with open_world("pool", "named") as w, AsyncExitStack() as stack:
+        await w.install((other, old))
+        first = await w.take(Need("pro", 2))
+        await w.install((other, upgrade), later=(old,))  # The file keeps the replaced code.
+        await w.pool.checkin(w.pool.leader, first.token)
+        w.uses.remove(first)
+        assert await w.take_offline(Need("pro"))
+        await w.restore_parent(stack)
+        assert not await w.take(Need("pro"), "bob", at=w.pool)

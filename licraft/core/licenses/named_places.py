@@ -195,21 +195,24 @@ def _move_places(
     names.users[name] = replace(user, used=tuple(dict.fromkeys(used)))
 
 
-def list_double_places(names: NamedUserList) -> dict[str, list[Place]]:
-    """Return the places of the users who have more than one."""
+def list_double_places(names: NamedUserList) -> dict[str, tuple[Place, ...]]:
+    """Return the places of the users who have more than one, or had when there were classes."""
+    places = {i: Place(each.options, each.version) for i, each in enumerate(names.classes)}
     return {
-        name: [Place(names.classes[i].options, names.classes[i].version) for i in user.classes]
+        name: user.double_places or tuple(places[i] for i in user.classes if i in places)
         for name, user in names.users.items()
-        if len(user.classes) > 1
+        if user.double_places or len(user.classes) > 1
     }
 
 
-def restore_double_places(names: NamedUserList, before: Mapping[str, list[Place]]) -> None:
+def restore_double_places(names: NamedUserList, before: Mapping[str, tuple[Place, ...]]) -> None:
     """Give back the places that users had beside one of a renewal, which has stood in for both.
 
     Such a place belongs to another order with the renewed code's options, and may be in use.
     """
     for name, places in before.items():
+        waiting = () if names.classes else places
+        names.users[name] = replace(names.users[name], double_places=waiting)
         for place in places:
             user = names.users[name]
             held = {names.classes[each].options for each in user.classes}

@@ -113,6 +113,8 @@ class NamedUser:
     """All that the user has needed a place for, under any license."""
     classes: tuple[int, ...] = field(default=(), metadata=added_in_version(5))
     """The positions in `NamedUserList.classes` of the user's current places."""
+    double_places: tuple[Place, ...] = field(default=(), metadata=added_in_version(9))
+    """The last places of a user who had several, while the list has no classes, as in a backup."""
 
     @property
     def is_removed(self) -> bool:

@@ -12,7 +12,8 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 from licraft.core.licenses.license_terms import parse_terms
-from licraft.core.licenses.named_users import NamedUserList
+from licraft.core.licenses.named_places import list_double_places
+from licraft.core.licenses.named_users import RUNNING_USERS_SINCE, NamedUserList
 from licraft.core.licenses.running_terms import COMBINATIONS_SINCE
 from licraft.core.pool.ldap_groups import LdapState
 from licraft.core.pool.state import PoolState, ServerState
@@ -85,9 +86,7 @@ def extract_backup(state: PoolState) -> PoolState:
         old_ca_expires=state.old_ca_expires,
         ldap=LdapState(dict(state.ldap.groups), 0, state.ldap.synced_s, state.ldap.interval_s),
         named_users={
-            feature: NamedUserList(
-                users={name: replace(user, classes=()) for name, user in names.users.items()}
-            )
+            feature: _copy_without_classes(names, state.version)
             for feature, names in state.named_users.items()
             if names.users
         },
@@ -135,6 +134,15 @@ def _iter_edition_references(state: PoolState, quotas: QuotaState) -> Iterator[s
         for record in site.holders.values():
             holders += (h for bound in record.earlier + (record.reported or ()) for h, _ in bound)
     yield from (terms.options for holder in holders for terms in holder)
+
+
+def _copy_without_classes(names: NamedUserList, state_version: int) -> NamedUserList:
+    doubles = list_double_places(names) if state_version >= RUNNING_USERS_SINCE else {}
+    users = {
+        name: replace(user, classes=(), double_places=doubles.get(name, ()))
+        for name, user in names.users.items()
+    }
+    return NamedUserList(users=users)
 
 
 def _copy_without_job_step_seats(holding: PoolHeldSeats, state_version: int) -> PoolHeldSeats:
