@@ -39,7 +39,11 @@ def test_checkouts_do_not_reload_an_empty_queue(open_ui, pool):
 def test_a_request_blocked_by_a_limit_is_listed_and_does_not_delay_others(open_ui, pool):
     assert pool.ask("alpha", "PUT", "/v1/policy", {"text": POLICY}).status == 200
     assert pool.ask("alpha", "PUT", "/v1/pool", {"public": True}).status == 200
-    wait_for(lambda: pool.get("gamma", "/v1/policy")["number"] == 1, 20.0, "gamma has the policy")
+
+    def is_at_the_limit():
+        return pool.checkout("gamma", "cad", client={"user": "bob"})["code"] == "limit_reached"
+
+    wait_for(is_at_the_limit, 20.0, "the seats that bob holds count toward the new limit")
     with ThreadPoolExecutor() as waiting:
 
         def wait(server, user):

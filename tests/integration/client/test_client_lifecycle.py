@@ -235,16 +235,21 @@ def test_exit_does_not_wait_for_a_hanging_dns_lookup(pool):
     assert "alpha.example cannot be looked up" in output
 
 
-@pytest.mark.parametrize("fork", ["os.fork", "ctypes.PyDLL(None).fork"])
-def test_forked_child_holds_only_its_own_seats(pool, fork):
-    """A server written in C, such as uWSGI, forks without running Python's fork hooks."""
+@pytest.mark.parametrize("runs_hooks", [True, False])
+def test_forked_child_holds_only_its_own_seats(pool, runs_hooks):
+    """A server written in C, such as uWSGI, forks without running Python's fork hooks.
+
+    Calling C's `fork` here would also leave the interpreter's own threads and locks undefined.
+    """
     process = program(
         f"""
-        import ctypes, os, sys
+        import os, sys
+        if not {runs_hooks}:
+            os.register_at_fork = lambda **hooks: None
         from licraft.client import Client
         client = Client(sys.argv[1:])
         seat = client.checkout("cad")
-        child = {fork}()
+        child = os.fork()
         if child == 0:
             told = [seat.valid, seat.lost_reason, seat.checkin()]
             with client.checkout("cad") as own:
