@@ -9,6 +9,9 @@ from licraft.core.command_outcomes import CommandEffect
 from licraft.core.counting.combinations import CombinationRoom
 from licraft.core.counting.proposed_claim import ProposedClaim
 from licraft.core.counting.seat_matching import SeatMatching
+from licraft.core.licenses.editions import Editions
+from licraft.core.licenses.license_terms import SeatTerms
+from licraft.core.licenses.running_terms import RunningTerms
 from licraft.testing import run_virtual
 from terms.oracle import Code, Need
 from terms.resold import BASIC, NEED, OLD_VERSION, OTHER_KEY, PRO, sell_pro_again
@@ -144,3 +147,14 @@ async def test_a_holder_who_blocks_a_code_with_her_option_leaves_others_the_code
         assert await w.take(Need("max"), "bob")
         assert not await w.take(Need(version=2), "cy")
         assert await w.take(Need("max"), "cy")
+
+
+@pytest.mark.parametrize(("leased", "earlier", "left"), [("2", "1", 4), ("1", "2", 2)])
+def test_holders_who_fit_a_sites_seat_take_no_more_than_it(leased, earlier, left):
+    """A site of 1.1 does not say what it runs, so any of three holders may have its one seat."""
+    old, new = (SeatTerms("plain", 0, False, -1, "", version).key for version in "12")
+    seat = RunningTerms("plain", leased, "A")
+    holders = {(seat, RunningTerms("plain", earlier, key)): 1 for key in "BCD"} | {(seat,): 1 - 3}
+    sold = ((old, 2), (new, 5))
+    room = CombinationRoom("cad", sold, holders, Editions())
+    assert room.seat_holders(seat, sold).take((new,), 5) == left

@@ -210,7 +210,14 @@ class CombinationRoom:
     def seat_holders(self, new: RunningTerms, provable: SeatsByTerms) -> SeatMatching:
         """Return the seats that a `new` one must leave to the holders. See `list_choices`."""
         matching, left = SeatMatching(self._terms), Counter[Choices]()
-        wishes = ((self.list_choices(each, new, provable), n) for each, n in self._holders.items())
+        choices = {each: self.list_choices(each, new, provable) for each in self._holders}
+        counts = Counter(self._holders)
+        for holder, (first, _) in choices.items():
+            # A site's possible holders can outnumber its seats, which leaves their count negative.
+            if counts[seat := holder[:1]] < 0 < counts[holder] and choices[seat][0] == first:
+                surplus = min(-counts[seat], counts[holder])
+                counts.update({seat: surplus, holder: -surplus})
+        wishes = ((choices[each], n) for each, n in counts.items())
         # All servers must leave the same holders over, and those without a second choice last.
         for (first, second), count in sorted(wishes, key=lambda each: each[0][::-1]):
             if len(first) < len(self._terms):  # The feature's total counts the others.
