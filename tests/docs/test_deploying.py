@@ -31,6 +31,7 @@ def follow(tmp_path, forking):
     return follow
 
 
+@pytest.mark.soak
 def test_the_unit_of_a_package_gets_server_yaml_and_no_other_server_is_touched(follow):
     follow(
         ("licraft init pool --pool acme --server alpha=10.0.0.11:7700:7800",),
@@ -99,6 +100,7 @@ def test_the_unit_of_a_package_gets_server_yaml_and_no_other_server_is_touched(f
     )
 
 
+@pytest.mark.soak
 def test_a_machine_that_is_not_reached_holds_up_restarts_but_no_token(follow):
     servers = " ".join(f"--server {n}=10.0.0.1{at}:7700:7800" for at, n in enumerate("abc", 1))
     follow(

@@ -46,7 +46,7 @@ def deploy(archive):
     return f"licraft deploy --dir pool --ssh alpha --archive {archive}"
 
 
-@pytest.mark.gate
+@pytest.mark.soak
 def test_unusable_archives_do_no_harm_and_a_failed_upgrade_is_rolled_back(follow, tmp_path):
     write_small_archive(tmp_path / "good")
     write_small_archive(tmp_path / "next", "# Another build.", report_cpu_flag="future")
@@ -114,7 +114,7 @@ def test_a_server_on_an_older_python_is_not_stopped_in_vain(follow, tmp_path):
     )
 
 
-@pytest.mark.gate
+@pytest.mark.soak
 def test_a_pool_of_1_1_is_upgraded_only_after_all_servers_have_stopped(follow, tmp_path):
     (source := tmp_path / "source").mkdir()
     install_release("3c3c8051", source)

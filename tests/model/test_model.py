@@ -25,7 +25,7 @@ SOURCES = "".join(path.read_text() for path in sorted(Path(__file__).parent.glob
 spins = pytest.mark.skipif(bool(ABSENT), reason=f"the model is searched by {ABSENT}: not installed")
 
 
-@pytest.mark.gate
+@pytest.mark.soak
 @spins
 @pytest.mark.parametrize("part", [SMALL, KEPT], ids=lambda part: part.name)
 def test_with_all_rules_no_seat_is_relied_on_twice(part):

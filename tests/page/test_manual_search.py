@@ -37,6 +37,7 @@ PAGES = {
 }
 
 
+@pytest.mark.soak
 # Sphinx fetches each result's page for an excerpt, which a browser refuses for local files.
 @pytest.mark.browser_errors("console: Fetch API cannot load file:.*", "script: .*Failed to fetch.*")
 def test_the_right_page_is_among_the_first_three_results(browser, tmp_path):

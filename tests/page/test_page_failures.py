@@ -118,6 +118,7 @@ def test_the_web_ui_polls_when_the_event_stream_limit_is_reached(open_ui):
     expect(page.locator(".events")).to_contain_text("too many viewers")
 
 
+@pytest.mark.soak
 @pytest.mark.browser_errors(OUTAGE)
 def test_the_view_recovers_after_the_browser_was_offline(open_ui, pool):
     page = open_ui("#/feature/cad", at="beta")

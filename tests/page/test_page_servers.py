@@ -102,6 +102,7 @@ def checking_out_and_in(pool, server):
         load.result()
 
 
+@pytest.mark.soak
 @pytest.mark.browser_errors(OUTAGE)
 def test_the_table_and_the_record_match_what_clients_experience_when_the_leader_dies(open_ui, pool):
     wait_for(lambda: pool.leader() == "alpha", READY_S, "alpha leads")

@@ -89,6 +89,7 @@ def violations(page):
     return [(violation["id"], violation["nodes"][0]["html"]) for violation in found]
 
 
+@pytest.mark.soak
 def test_purchasing_advice_can_be_downloaded_shared_and_printed(open_ui):
     page = open_ui("#/")
     page.get_by_role("link", name="Usage", exact=True).click()

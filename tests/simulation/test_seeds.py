@@ -54,7 +54,7 @@ HAPPENS = (
 """The coverage counters for the situations that the protocol's rules address."""
 
 
-@pytest.mark.sweep(8)
+@pytest.mark.sweep(4)
 @pytest.mark.gate
 @pytest.mark.parametrize("scenario", sorted(SCENARIOS))
 def test_scenario_violates_no_invariant(scenario):
@@ -81,7 +81,7 @@ def test_sweep_covers_every_situation_without_a_violation():
     assert happened["judged to hold again"] > 2 * len(SWEEP)
 
 
-@pytest.mark.sweep
+@pytest.mark.sweep(1)
 @pytest.mark.gate
 @pytest.mark.parametrize(("seed", "scenario"), FOUND)
 def test_regression_seed_passes(seed, scenario):

@@ -33,6 +33,7 @@ def run(reader, *words, **variables):
     return done.stdout.splitlines()
 
 
+@pytest.mark.sweep(1)
 def test_c_client_warns_when_the_python_client_does(claims, server, tmp_path, caplog):
     ours, other = server.ca_copy, create_ca("other", server.now)
     other_soon = ca_expiring(other, server.now + timedelta(days=5))

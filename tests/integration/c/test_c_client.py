@@ -529,6 +529,7 @@ def test_no_seat_is_lost_or_overgranted_while_servers_are_killed(make_pool, tmp_
     wait_for(lambda: pool.feature(pool.leader())["in_use"] == 0)
 
 
+@pytest.mark.sweep(1)
 @pytest.mark.parametrize("sanitizers", [MEMORY, THREADS], ids=["memory", "threads"])
 def test_no_seat_is_overgranted_when_requests_are_cancelled_at_random(
     make_pool, tmp_path, sanitizers

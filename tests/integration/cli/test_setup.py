@@ -108,7 +108,7 @@ def test_setup_first_says_that_the_cpu_is_too_old_for_reports(office, tmp_path):
     assert any(office.layout.backups.iterdir()), rest
 
 
-@pytest.mark.gate
+@pytest.mark.soak
 def test_lost_data_is_reported_and_an_uninstalled_server_can_be_restored(office, vendor, tmp_path):
     assert "office-request.txt to your vendor" in office.create(vendor, tmp_path)
     printed = office.setup("--address", "127.0.77.1", "--address", "203.0.113.5")

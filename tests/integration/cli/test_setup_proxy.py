@@ -87,6 +87,7 @@ def blocked_url():
     return f"https://{HOST}:{free_ports(1)[0]}"
 
 
+@pytest.mark.soak
 def test_the_proxy_of_the_shell_is_only_mentioned(office, blocked_url):
     printed = office.create(blocked_url, "--license-updates", **office.shell)
     assert "gets no updates" in printed
@@ -103,6 +104,7 @@ def test_the_proxy_of_the_shell_is_only_mentioned(office, blocked_url):
     assert "Zq" not in office.pool.with_suffix(".log").read_text()
 
 
+@pytest.mark.soak
 def test_alerts_keep_their_route_until_the_exception_is_removed(office, blocked_url):
     office.create(blocked_url)
     office.add_alerts()

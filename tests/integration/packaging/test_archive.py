@@ -125,13 +125,8 @@ def check_bill_of_materials(archive, top):
         assert components[purl]["version"] == version
 
 
-@pytest.mark.parametrize(
-    "modules",
-    [
-        pytest.param("plain Python", marks=pytest.mark.gate),
-        pytest.param("compiled", marks=pytest.mark.soak),
-    ],
-)
+@pytest.mark.soak
+@pytest.mark.parametrize("modules", ["plain Python", "compiled"])
 def test_a_user_runs_a_pool_from_the_archive(tmp_path, modules):
     root = create_bare_root(tmp_path / "root")
     for vendor in (root / "tmp/vendor", tmp_path / "other"):

@@ -159,6 +159,7 @@ def test_the_oldest_python_keeps_a_seat_beside_old_frameworks(
         assert program.communicate(timeout=30)[0].strip() == "True"
 
 
+@pytest.mark.soak
 def test_the_unit_tests_pass_on_the_oldest_python(oldest_python, tmp_path):
     environment = Environment(tmp_path / "venv", oldest_python)
     packages = "cryptography", "h11", "hypothesis", "msgspec", "pytest"

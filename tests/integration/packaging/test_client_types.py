@@ -39,6 +39,7 @@ simulate("3")  # type: ignore[arg-type]
 """
 
 
+@pytest.mark.soak
 def test_client_methods_are_typed_for_the_oldest_python(tmp_path):
     """With `--strict`, mypy also reports unused `ignore` comments, so each mistake must be
     detected. It also reports what the client uses of a newer standard library.

@@ -58,6 +58,7 @@ def offline_features(url):
 # --- Backups ---
 
 
+@pytest.mark.sweep
 @pytest.mark.gate
 def test_a_pool_is_restored_from_an_archive(folder):
     restored = exports.restore_archive(folder)
@@ -69,6 +70,7 @@ def test_a_pool_is_restored_from_an_archive(folder):
     assert "denied" in {event["kind"] for event in restored["usage"]}
 
 
+@pytest.mark.sweep
 @pytest.mark.gate
 def test_a_pool_is_restored_through_the_api(folder):
     expected = restored_by_the_release(folder)
@@ -127,6 +129,7 @@ def test_a_returned_seat_stays_unusable(folder, tmp_path, offline_url):
         client.checkout("cam")
 
 
+@pytest.mark.sweep
 @pytest.mark.gate
 def test_recorded_request_and_return_texts_are_processed(folder, tmp_path):
     request = (folder / "by-hand/requested/request.txt").read_text()

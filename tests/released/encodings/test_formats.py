@@ -54,6 +54,7 @@ def test_a_server_starts_on_the_data_of_a_released_server(folder: Path) -> None:
     assert list(data.lost(before, data.answers(folder / "data"))) == []
 
 
+@pytest.mark.sweep
 @pytest.mark.gate
 @pytest.mark.parametrize("folder", formats.FORMATS[2:], ids=lambda folder: folder.name)
 def test_a_server_keeps_the_tombstones_and_logs_of_a_released_one(folder):

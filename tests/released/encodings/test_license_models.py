@@ -29,6 +29,7 @@ def test_the_log_of_a_real_pool_leads_to_the_same_states(folder, pool):
     assert replicated.other_state(formats.read_lines(folder / pool / "log.txt")) == ""
 
 
+@pytest.mark.sweep(4)
 @either_pool
 def test_a_server_keeps_every_kind_of_seat(folder, pool):
     held = json.loads((folder / pool / "held.json").read_bytes())

@@ -132,6 +132,7 @@ def test_a_killed_pool_of_each_release_opens_whole(python, pool):
     assert "Traceback" not in pool.logs()
 
 
+@pytest.mark.soak
 @pytest.mark.parametrize("python", ["243a8e92"], indirect=True)
 def test_a_pool_serves_without_its_old_member_and_rejects_it(python, pool):
     start_released(pool, python)

@@ -54,6 +54,7 @@ def check_only_what_was_sold_is_free(pool):
         pool.checkin("beta", answer["token"])
 
 
+@pytest.mark.soak
 @pytest.mark.parametrize("python", ["5a956fb1"], indirect=True)
 def test_a_killed_pool_keeps_even_the_seats_that_were_granted_in_excess(pool, site):
     pool.wait_ready()

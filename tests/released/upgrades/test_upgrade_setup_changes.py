@@ -33,7 +33,7 @@ ip link set lan0 up
 """
 
 
-@pytest.mark.gate
+@pytest.mark.soak
 def test_a_repeated_setup_keeps_changes_to_files_and_units(tmp_path):
     steps = [
         "rm -r /opt/licraft",

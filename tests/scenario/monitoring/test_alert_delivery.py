@@ -229,6 +229,7 @@ def test_every_documented_alert_has_a_test():
         )
 
 
+@pytest.mark.sweep(4)
 @pytest.mark.gate
 @pytest.mark.parametrize("message", CAUSES)
 async def test_alert_is_delivered_once_even_if_the_leader_crashes(message, people, monkeypatch):
