@@ -28,7 +28,7 @@ FOUND_IN_ROTATIONS = {
     "shared": [20270108007, 20270308508],
     "one server": [20270208052, 20270209051],
 }
-EVERY = 100
+EVERY = 50
 
 _list_combinations = CombinationRoom.list_combinations
 _fits = named_combinations._fits
