@@ -23,7 +23,7 @@ from terms.table import HOLDINGS, list_cells, play
 
 pytestmark = pytest.mark.gate
 
-EVERY = 108
+EVERY = 90
 
 _update_site_claims = holder_claims._update_site_claims
 _has_proved_room = named_places._has_proved_room
