@@ -235,21 +235,28 @@ def test_exit_does_not_wait_for_a_hanging_dns_lookup(pool):
     assert "alpha.example cannot be looked up" in output
 
 
-@pytest.mark.parametrize("runs_hooks", [True, False])
-def test_forked_child_holds_only_its_own_seats(pool, runs_hooks):
+@pytest.mark.parametrize(
+    ("fork", "runs_hooks"),
+    [
+        ("os.fork", True),
+        ("os.fork", False),
+        pytest.param("ctypes.PyDLL(None).fork", True, marks=pytest.mark.soak, id="C"),
+    ],
+)
+def test_forked_child_holds_only_its_own_seats(pool, fork, runs_hooks):
     """A server written in C, such as uWSGI, forks without running Python's fork hooks.
 
-    Calling C's `fork` here would also leave the interpreter's own threads and locks undefined.
+    C's `fork` also leaves the interpreter's threads and locks undefined, so that case can crash.
     """
     process = program(
         f"""
-        import os, sys
+        import ctypes, os, sys
         if not {runs_hooks}:
             os.register_at_fork = lambda **hooks: None
         from licraft.client import Client
         client = Client(sys.argv[1:])
         seat = client.checkout("cad")
-        child = os.fork()
+        child = {fork}()
         if child == 0:
             told = [seat.valid, seat.lost_reason, seat.checkin()]
             with client.checkout("cad") as own:
