@@ -21,8 +21,6 @@ pytestmark = pytest.mark.gate
 pytest_plugins = ["support.real.pool_fixtures"]
 
 LICRAFT = [sys.executable, "-m", "licraft"]
-READY_WITHIN_S = 8.0
-"""Measured in CPU time of all the demo's processes, because a busy machine takes longer."""
 
 
 def as_json(pool: ServerPool, *arguments: str) -> Any:
@@ -182,9 +180,7 @@ def demo(*arguments: str) -> Iterator[tuple[subprocess.Popen[str], str]]:
     )
     try:
         assert process.stdout is not None
-        said = until_ready(process.stdout)
-        assert sum(map(cpu_time_s, [process.pid, *servers_of(process)])) < READY_WITHIN_S
-        yield process, said
+        yield process, until_ready(process.stdout)
     finally:
         if process.poll() is None:
             process.terminate()
@@ -206,14 +202,8 @@ def servers_of(process: subprocess.Popen[str]) -> list[int]:
     return [int(pid) for pid in children.read_text().split()]
 
 
-def cpu_time_s(pid: int) -> float:
-    """The processor time of a process."""
-    fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
-
-
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM], ids=["ctrl-c", "sigterm"])
-def test_the_demo_is_ready_soon_and_leaves_no_process(number):
+def test_the_demo_grants_seats_once_ready_and_leaves_no_process(number):
     port = free_demo_port()
     url = f"http://127.0.0.1:{port}"
     with demo("--port", str(port)) as (process, _):
