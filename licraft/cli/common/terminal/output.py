@@ -222,11 +222,12 @@ def _format_cell(column: TableColumn, text: str, has_color: bool) -> list[str]:
     if _display_width(text) > column.width:
         from textwrap import wrap
 
-        lines = wrap(text, column.width, break_on_hyphens=False)
-        if not text.isascii():  # `wrap` counts characters, not terminal cells.
+        # `wrap` counts characters, not terminal cells, and would split an accent from its letter.
+        lines = wrap(text, column.width, break_long_words=text.isascii(), break_on_hyphens=False)
+        if not text.isascii():
             from rich.cells import chop_cells
 
-            lines = [part for line in lines for part in chop_cells(line, column.width)]
+            lines = [part for line in lines for part in chop_cells(line, column.width) or [line]]
     if has_color and text in _COLORS:
         from click import style
 

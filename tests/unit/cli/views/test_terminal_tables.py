@@ -5,7 +5,7 @@ import sys
 
 import click
 import pytest
-from hypothesis import given
+from hypothesis import example, given
 from hypothesis import strategies as st
 from rich.cells import cell_len
 
@@ -41,6 +41,8 @@ def test_a_narrow_terminal_wraps_text_at_spaces_and_between_wide_characters():
 
 
 @given(st.lists(st.text("ab -設計e\u0301", max_size=40), max_size=4), st.integers(22, 60))
+@example(["aaaaaaaa\u0301"], 22)
+@example(["aaaaa \u0301"], 22)
 def test_wrapping_loses_no_character_and_keeps_the_columns_aligned(texts, width):
     rows = [(text, "47-11@alpha", 12345) for text in texts]
     lines = click.unstyle(show(rows, width + 2, ("USER", "ID", "SEATS"))).splitlines()
