@@ -100,17 +100,20 @@ class Play:
                 clock.set_wall(clock.wall() + passed_s)
             passed_s = 12.0 if passed_s else 0.0
         while passed_s > 0:
-            self.heartbeat()
+            await self.heartbeat()
             await self.pool.advance(min(HEARTBEAT_S, passed_s))
             passed_s -= HEARTBEAT_S
-        self.heartbeat()
+        await self.heartbeat()
 
-    def heartbeat(self):
+    async def heartbeat(self):
+        """Renew each seat, and check in a lost one, as the clients do."""
         for name, task in self.asking.items():
             if task.done() and isinstance(answer := task.result()[1], Authorization):
                 idle_s = self.now_s - self.idle_since.get(name, self.now_s)
                 request = HeartbeatRequest([answer.token], idle=[idle_s])
-                self.pool.server(self.server).heartbeat(request)
+                (result,) = self.pool.server(self.server).heartbeat(request)[1].results
+                if result.status == "lost":
+                    await self.pool.checkin(self.server, answer.token)
 
     async def take(self, name: str, step: dict) -> object:
         """Return the response to an application's checkout, or None while it waits."""
