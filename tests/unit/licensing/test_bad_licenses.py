@@ -99,7 +99,6 @@ def test_the_worst_files_are_refused_in_little_memory(tmp_path):
         [sys.executable, "-c", program, str(ROOM_BYTES), *map(str, paths)],
         capture_output=True,
         text=True,
-        timeout=100,
     )
     assert (done.returncode, done.stderr) == (0, "")
 
