@@ -223,7 +223,8 @@ async def test_only_one_of_two_simultaneous_stops_is_made():
                 supported_actions=lambda: ["stop"], send_signal=signals.append
             )
         calls = {ann: "/v1/changes/stop?id=gamma", bob: "/v1/changes/stop?id=alpha"}
-        assert await confirm_at_once(calls) == [200, 412]
+        # If the second server already knows of the first stop, it refuses to lose the quorum.
+        assert await confirm_at_once(calls) in ([200, 412], [200, 409])
         await pool.advance(1.0)
         assert signals == ["stop"]
 

@@ -85,6 +85,7 @@ async def test_only_one_of_two_simultaneous_changes_is_made(subject):
             )
             assert sorted(reply.status for reply in await asyncio.gather(*sends)) == [200, 412]
         if "contact" in subject:  # Files are checked in a thread, so one change may finish first.
+            await pool.advance(1.0)
             outcomes = {record.outcome for record in pool.server("alpha").state.audit.recent}
             assert "refused precondition_failed" in outcomes
 
@@ -137,10 +138,27 @@ async def test_an_import_changes_nothing_if_one_of_its_settings_has_changed():
         await ann.send("PUT /v1/pool", {"ttl": 600, "contact": "Ann"})
         preview = await ann.send("POST /v1/saved/preview", saved)
         await bob.set_contact("Bob")
+        await pool.advance(1.0)
         assert (await ann.send("PUT /v1/saved/settings", saved, preview.etag)).status == 412
         assert pool.server("alpha").state.ttl_s == 600
         done = await ann.send("PUT /v1/saved/settings", saved, await ann.look())
         assert len(done.body["changes"]) == 2
+
+
+@pytest.mark.production_tick
+async def test_an_import_stops_at_a_simultaneous_change_and_says_what_it_has_done():
+    async with InProcessPool(3) as pool:
+        ann, bob = await staff(pool)
+        saved = (await ann.send("GET /v1/saved")).body
+        await ann.send("PUT /v1/pool", {"ttl": 600, "contact": "Ann"})
+        preview = await ann.send("POST /v1/saved/preview", saved)
+        await bob.set_contact("Bob")  # Ann's server has not applied this yet.
+        refused = await ann.send("PUT /v1/saved/settings", saved, preview.etag)
+        assert refused.status == 412
+        assert refused.body["detail"].startswith("after ttl: 1m (was: 10m), the rest of your")
+        await pool.advance(1.0)
+        shown = (await ann.send("GET /v1/pool")).body
+        assert (shown["ttl"], shown["contact"]) == (60, "Bob")
 
 
 async def test_a_subject_that_is_no_longer_tracked_still_conflicts(monkeypatch):
