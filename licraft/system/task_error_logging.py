@@ -1,6 +1,7 @@
 """Logging of exceptions from background asyncio tasks."""
 
 import asyncio
+import ssl
 from typing import Any
 
 from licraft.util.portable.accepting import is_lost_windows_connection
@@ -33,5 +34,6 @@ def log_loop_exception(loop: asyncio.AbstractEventLoop, context: dict[str, Any])
         return
     future = context.get("future")
     is_bare_future = future is not None and not isinstance(future, asyncio.Task)
-    if not (is_bare_future and isinstance(context.get("exception"), ConnectionError)):
+    is_from_connection = isinstance(context.get("exception"), ConnectionError | ssl.SSLError)
+    if not (is_bare_future and is_from_connection):
         loop.default_exception_handler(context)

@@ -26,13 +26,14 @@ def test_an_error_is_logged_and_a_cancellation_is_not(caplog):
     assert asyncio.run(program()) == [KeyError]
 
 
-async def cancel_failing_handshake(turns):
-    """Cancel a TLS connection to a peer that has hung up, after some turns of the event loop."""
+async def cancel_failing_handshake(turns, reply):
+    """Cancel a TLS connection to a peer that replies and hangs up, after some turns of the loop."""
     tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     with socket.create_server(("127.0.0.1", 0)) as listening:
         connecting = asyncio.create_task(asyncio.open_connection(*listening.getsockname(), ssl=tls))
         await asyncio.sleep(0)
         with listening.accept()[0] as peer:
+            peer.sendall(reply)
             peer.shutdown(socket.SHUT_WR)
             for _ in range(turns):
                 await asyncio.sleep(0)
@@ -48,7 +49,8 @@ def test_an_abandoned_handshake_is_not_logged_and_other_errors_are(caplog):
         loop = asyncio.get_running_loop()
         loop.set_exception_handler(log_loop_exception)
         for turns in range(5):
-            await cancel_failing_handshake(turns)
+            await cancel_failing_handshake(turns, b"")
+            await cancel_failing_handshake(turns, b"this is not TLS")
         await asyncio.wait([asyncio.create_task(fail())])
         loop.create_future().set_exception(KeyError("unread"))
 
