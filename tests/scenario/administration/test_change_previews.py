@@ -214,8 +214,10 @@ async def confirm_at_once(calls):
     return sorted(each.status for each in await asyncio.gather(*sent))
 
 
-async def test_only_one_of_two_simultaneous_stops_is_made():
-    async with InProcessPool(3) as pool:
+@pytest.mark.parametrize(("tick_s", "refusal"), [(0.2, 412), (0.05, 409)])
+async def test_only_one_of_two_simultaneous_stops_is_made(tick_s, refusal):
+    """With the shorter timer, the second server knows of the first stop, and keeps the quorum."""
+    async with InProcessPool(3, tick_s=tick_s) as pool:
         ann, bob = await prepare(pool)
         signals = []
         for name in pool.names:
@@ -223,8 +225,7 @@ async def test_only_one_of_two_simultaneous_stops_is_made():
                 supported_actions=lambda: ["stop"], send_signal=signals.append
             )
         calls = {ann: "/v1/changes/stop?id=gamma", bob: "/v1/changes/stop?id=alpha"}
-        # If the second server already knows of the first stop, it refuses to lose the quorum.
-        assert await confirm_at_once(calls) in ([200, 412], [200, 409])
+        assert await confirm_at_once(calls) == [200, refusal]
         await pool.advance(1.0)
         assert signals == ["stop"]
 
