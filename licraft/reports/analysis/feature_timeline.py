@@ -31,12 +31,13 @@ HOUR_MS = 3_600_000
 DEFAULT_DURATION_S = 3600
 """The duration assumed for a denied request if the feature has never been checked out."""
 
-# A delta is packed into one integer: the time in the high bits, then the change in seats plus
-# `_ZERO`, and in the lowest bit whether it is a request. Sorting the integers therefore orders them
-# by time, with checkins before grants at the same instant.
+# A delta is packed into one integer: the time in the high bits, then whether it is a request, and
+# then the change in seats plus `_ZERO`. Sorting the integers therefore orders them by time. At one
+# instant, checkins come first and requests last, so that a request sees every other change.
 _TIME_SHIFT = 22
+_REQUEST = 1 << 21
 _ZERO = 1 << 20
-_CHANGE_MASK = 2 * _ZERO - 1
+_CHANGE_MASK = _REQUEST - 1
 
 
 @dataclass(slots=True)
@@ -225,7 +226,7 @@ class _Sweep:
         self._deltas = deltas[edges[0] : edges[-1]]
         self._edges = edges - edges[0]
         """The number of deltas before each hour, and after the last hour."""
-        self._changes = (self._deltas >> 1 & _CHANGE_MASK) - _ZERO
+        self._changes = (self._deltas & _CHANGE_MASK) - _ZERO
         self._levels: Integers = np.cumsum(np.concatenate(([level], self._changes, [0])))
         """The seats before the first delta and after each delta. `reduceat` needs one item more."""
         self.final_level = int(self._levels[-1])
@@ -262,11 +263,11 @@ class _Sweep:
 
     def find_carried_level(self) -> int:
         """Return the level at the start, without the seats that are checked in at that instant."""
-        no_change = self.begin << _TIME_SHIFT | _ZERO << 1
+        no_change = self.begin << _TIME_SHIFT | _ZERO
         return int(self._levels[np.searchsorted(self._deltas, no_change)])
 
     def _find_requests(self) -> Integers:
-        return np.flatnonzero(self._deltas & 1 > 0)
+        return np.flatnonzero(self._deltas & _REQUEST > 0)
 
 
 def median_duration_ms(usage_tables: UsageTables, feature: str) -> int:
@@ -329,7 +330,7 @@ def _find_median_ms(durations_s: Sequence[Integers], loop_times: Integers) -> in
 def _pack(
     times: Integers, changes: Integers, is_request: NDArray[np.bool_] | bool = False
 ) -> Integers:
-    return times << _TIME_SHIFT | (changes + _ZERO) << 1 | is_request
+    return times << _TIME_SHIFT | is_request * _REQUEST | changes + _ZERO
 
 
 def _sort_deltas(batches: list[Integers]) -> Integers:

@@ -169,6 +169,7 @@ def report_demand(events):
 @example([("ann", -3, 0, 5, 1), *[("ann", 3, 2, 1, 1)] * 3], False)
 @example([("ann", 0, 0, 2, 1), *[("ann", 3, 2, 1, 1)] * 3], False)
 @example([("ann", 0, 0, 8, 1), *[("ann", 3, 2, 1, 1)] * 3], True)
+@example([("ann", 0, 0, 2, 2), *[("ann", 2, 1, 1, 1)] * 2, ("bob", 2, 0, 1, 1)], False)
 def test_a_log_without_names_has_the_same_demand(jobs, restarts):
     """Also for seats from the day before, or from before the server's restart."""
     events = []

@@ -293,13 +293,16 @@ def test_lingering_seats_are_in_use_but_are_not_requests():
     assert use.enough == {"95": 1, "99": 1, "100": 1}
 
 
-def test_lingering_seats_count_as_taken_for_a_new_request():
+@pytest.mark.parametrize("seats", [1, 2])
+def test_lingering_seats_count_as_taken_for_a_new_request(seats):
     log = Log()
     for name in "ab":
-        log.add("granted", 1, name).add("returned", 2, name, seconds=3600.0)
-        log.add("granted", 2, f"lingering.{name}").add("returned", 5, f"lingering.{name}")
+        log.add("granted", 1, name, count=seats)
+        log.add("returned", 2, name, count=seats, seconds=3600.0)
+        log.add("granted", 2, f"lingering.{name}", count=seats)
+        log.add("returned", 5, f"lingering.{name}", count=seats)
     use = log.add("granted", 2, "c").add("returned", 3, "c", seconds=3600.0).use()
-    assert (use.requests, use.enough["100"], use.peak) == (3, 3, 3)
+    assert (use.requests, use.enough["100"], use.peak) == (3, 2 * seats + 1, 2 * seats + 1)
 
 
 # Peaks
