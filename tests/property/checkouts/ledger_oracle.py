@@ -9,6 +9,7 @@ from dataclasses import dataclass, field, replace
 from licraft.core.client_identity import ClientIdentity
 
 RETRY_S = 10.0
+REWRITE_S = 3600.0
 
 
 @dataclass(frozen=True)
@@ -51,12 +52,14 @@ class LedgerOracle:
     """The model of one server.
 
     `aside` has the checkouts that are being handed over, and `follows` says whether changes are
-    written to disk. `begins_s` is the earliest time of the next attempt to create a file.
+    written to disk. `begins_s` is the earliest time of the next attempt to create a file, and
+    `rewrites_s` that of the next hourly rewrite.
     """
 
     ttl_s: float
     seats: dict[str, int]
     licensed: dict[str, bool]
+    rewrites_s: float
     rows: dict[str, Row] = field(default_factory=dict)
     aside: dict[str, Row] = field(default_factory=dict)
     queue: list[Request] = field(default_factory=list)
@@ -142,6 +145,11 @@ class LedgerOracle:
             }
             self.disk.moved_index = self.moved_index
 
+    def rewrite(self):
+        """Write a new file, in which every checkout has the time of its last renewal."""
+        self.disk.first_batch = set()
+        self.write()
+
     def forget(self):
         """Discard all checkouts, in memory and on disk."""
         self.rows.clear()
@@ -157,7 +165,7 @@ class LedgerOracle:
             self.write()
         disk, self.disk, self.follows = self.disk, None, False
         self.rows, self.aside, self.queue, self.revoked = {}, {}, [], {}
-        self.promised, self.begins_s = {}, 0.0
+        self.promised, self.begins_s, self.rewrites_s = {}, 0.0, now_s + REWRITE_S
         known = (
             disk is not None
             and disk.incarnation == incarnation - 1
@@ -179,3 +187,6 @@ class LedgerOracle:
             self.has_had_file = True
             self.disk = Disk(incarnation, boot, {}, 0, earliest_until_s, first_batch)
             self.write()
+        if self.follows and now_s >= self.rewrites_s:
+            self.rewrites_s = now_s + REWRITE_S
+            self.rewrite()

@@ -16,7 +16,7 @@ from types import SimpleNamespace
 import pytest
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
-from ledger_oracle import LedgerOracle, Request
+from ledger_oracle import REWRITE_S, LedgerOracle, Request
 from support.runner.mutants import Mutant, assert_killed_by_machine
 from support.runner.profiles import examples
 from support.state.pools import ALPHA, FEATURES, licensed
@@ -69,7 +69,10 @@ class LedgerMachine(RuleBasedStateMachine):
                 name, SEATS, deployed=SEATS, allocations={ALPHA: SEATS}
             )
         self.oracle = LedgerOracle(
-            TTL_S * (1 + DRIFT), dict.fromkeys(FEATURES, SEATS), dict.fromkeys(FEATURES, True)
+            TTL_S * (1 + DRIFT),
+            dict.fromkeys(FEATURES, SEATS),
+            dict.fromkeys(FEATURES, True),
+            self.now_s + REWRITE_S,
         )
         self.boot, self.incarnation = 1, 1
         self.waiters: list[tuple[Request, Waiter]] = []
@@ -343,6 +346,7 @@ class LedgerMachine(RuleBasedStateMachine):
         if self.log.is_active:
             parts = self.grants.ledger.iter_batches()
             self.log.start_or_rewrite(self.incarnation, parts, self.grants.moved_index)
+            self.oracle.rewrite()
             self.check_in(gone, revoked=False, crash=False)
             self.check_out(id, feature, 1, client)
             self.flush()
@@ -524,6 +528,27 @@ def test_a_file_that_is_created_late_counts_its_checkouts_as_renewed_then():
         machine.restart(written=False, end="killed")
         machine.they_agree()
         assert machine.grants.ledger.get("A").heard_s == created_s
+    finally:
+        machine.teardown()
+
+
+@pytest.mark.parametrize("has_file", [False, True])
+@pytest.mark.parametrize("is_hourly", [False, True])
+def test_a_rewritten_file_has_every_checkout_with_its_last_renewal(has_file, is_hourly):
+    machine = LedgerMachine()
+    try:
+        client = ClientIdentity("ann", "ann", "ws1", 1, "cad")
+        if not has_file:
+            machine.restart(written=False, end="reboot")
+        machine.check_out("A", "cad", 1, client)
+        granted_s = machine.now_s
+        machine.time_passes(REWRITE_S if is_hourly else 15.0, sweeps=False)
+        machine.recovered()
+        if not is_hourly:
+            machine.write_anew("B", "C", "cad", client)
+        machine.restart(written=False, end="killed")
+        machine.they_agree()
+        assert machine.grants.ledger.get("A").heard_s == granted_s
     finally:
         machine.teardown()
 
