@@ -106,3 +106,40 @@ async def test_more_seats_for_the_same_named_users_renew_no_other_code():
         await w.install((basic, pro, replace(pro, days=(-8, 300))))
         await w.ask_for_too_much()
         await w.ask_for_everything()
+
+
+@pytest.mark.parametrize("key", ["", "A"], ids=["plain", "with proof"])
+@pytest.mark.parametrize("is_at_once", [True, False], ids=["at once", "later"])
+async def test_more_seats_for_the_same_named_users_cost_them_no_place(key, is_at_once):
+    """The renewal of pro names no code. Two basic codes have twice the seats of one."""
+    basic, pro = Code(2, "basic", support="26"), Code(2, "pro", support="26")
+    half, renewal = replace(basic, count=1), replace(pro, support="27")
+    async with open_world("pool", "named") as w:
+        await w.install((basic, pro))
+        assert await w.take(Need("pro", key=key), "ann")
+        assert await w.take(Need("pro", key=key), "amy")
+        if not is_at_once:
+            await w.install((basic, renewal))
+        await w.install((half, replace(half, days=(-8, 300)), renewal))
+        assert await w.take(Need("basic", key=key), "bob")
+        assert await w.take(Need("basic", key=key), "eve")
+        assert not await w.take(Need("basic", key=key), "joe")
+        assert not await w.take(Need("pro", key=key), "joe")
+        await w.ask_for_too_much()
+        await w.ask_for_everything()
+
+
+@pytest.mark.parametrize("is_named", [True, False], ids=["named renewal", "unnamed renewal"])
+async def test_more_seats_cost_no_place_although_their_code_replaces_another_edition(is_named):
+    basic, pro, gold = Code(2, "basic", support="26"), Code(2, "pro", support="26"), Code(1, "gold")
+    half = replace(basic, count=1)
+    renewal = replace(pro, support="27", replaces=pro if is_named else None)
+    async with open_world("pool", "named") as w:
+        await w.install((basic, pro, gold))
+        assert await w.take(Need("pro"), "ann")
+        assert await w.take(Need("pro"), "amy")
+        await w.install((half, replace(half, days=(-8, 300), replaces=gold), renewal))
+        assert await w.take(Need("basic"), "bob")
+        assert await w.take(Need("basic"), "eve")
+        assert not await w.take(Need(), "joe")
+        await w.ask_for_everything()

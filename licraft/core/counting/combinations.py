@@ -100,7 +100,8 @@ class CombinationRoom:
     """The room that `holders` leave in each combination of the terms that are `sold`.
 
     `held` has their seats by terms, which tell a renewed code's holders from others with the same
-    options. Without it, only those are carried for whom the other codes have no seat.
+    options. Without it, only those are carried for whom the other codes have no seat. In a room
+    `of_places`, named places are sold and users hold them.
     """
 
     def __init__(
@@ -110,8 +111,11 @@ class CombinationRoom:
         holders: Mapping[Holder, int],
         editions: Editions,
         held: Mapping[str, int] | None = None,
+        *,
+        of_places: bool = False,
     ) -> None:
         self._feature = feature
+        self._of_places = of_places
         self._terms = sold
         self._held = held
         self._sold = _index_seats(sold)
@@ -314,8 +318,9 @@ class CombinationRoom:
 
     def _find_renewals(self, old: str) -> Renewals:
         if old not in self._renewals:
-            sold = self._sold.by_options
-            self._renewals[old] = find_renewals(self._feature, old, sold, self._editions)
+            self._renewals[old] = find_renewals(
+                self._feature, old, self._sold.by_options, self._editions, of_places=self._of_places
+            )
         return self._renewals[old]
 
     def _carry_holders(self, free: Counter[str]) -> Counter[tuple[Holder, str]]:

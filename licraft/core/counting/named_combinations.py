@@ -30,7 +30,7 @@ def record_unplaced(state: PoolState, feature: str) -> None:
     names = state.named_users[feature]
     if state.version < COMBINATIONS_SINCE:
         return
-    room = CombinationRoom(feature, _list_sold(names.classes), {}, state.editions)
+    room = CombinationRoom(feature, _list_sold(names.classes), {}, state.editions, of_places=True)
     found = {}
     users = dict.fromkeys((user.classes, user.used) for user in names.users.values())
     for classes, used in users:
@@ -86,7 +86,7 @@ def _fits(state: PoolState, request: PlaceRequest, place: Place) -> bool:
     own = [_split_places(names, user.classes, user.used, place, provable)[0]] if user else []
     sold = _list_sold(request.provable if place.is_proved else names.classes)
     first, second = (
-        CombinationRoom(request.feature, sold, bound, state.editions)
+        CombinationRoom(request.feature, sold, bound, state.editions, of_places=True)
         for bound in (by_claims, by_users)
     )
     wanted = _describe([place])

@@ -50,6 +50,10 @@ class Offer:
     places_added: int = field(default=0, metadata=added_in_version(CARRIES_SINCE))
     """What `added` was before only `concurrent` grew, or 0 if `seats` has grown since."""
 
+    def find_last_growth(self, *, of_places: bool) -> int:
+        """Return `added`. In a count `of_places`, more seats for the same users are no growth."""
+        return (of_places and self.places_added) or self.added
+
     def following(self, old: Offer, now: int) -> Offer:
         """Return a copy that continues the valid offer `old` at the change `now`."""
         if (self.seats or inf) > (old.seats or inf):
@@ -179,19 +183,17 @@ class OfferHistory:
             return 0
         return offer.ended or max(self.list_renewing_options(feature, old).values(), default=0)
 
-    def was_sold_beside(self, feature: str, old: str, other: str) -> bool:
+    def was_sold_beside(
+        self, feature: str, old: str, other: str, *, of_places: bool = False
+    ) -> bool:
         """Return whether `other` was on offer before `old` ended, and has not replaced it."""
         gone = self.offers.get(offer_key(feature, old))
         kept = self.offers.get(offer_key(feature, other))
         if gone is None or kept is None or kept.ended or offer_key(feature, other) in gone.renewals:
             return False
         is_renewed = gone.renewals or not gone.ended
-        return (kept.since if is_renewed else kept.added) < self._find_end(feature, old)
-
-    def has_only_gained_seats(self, feature: str, old: str, other: str) -> bool:
-        """Return whether `other` has gained no named places since `old` ended, only seats."""
-        kept = self.offers.get(offer_key(feature, other))
-        return kept is not None and 0 < kept.places_added < self._find_end(feature, old)
+        since = kept.since if is_renewed else kept.find_last_growth(of_places=of_places)
+        return since < self._find_end(feature, old)
 
     def list_offered_beside(self, feature: str, old: str) -> list[str]:
         """Return the references of a feature's offers that were valid on the last day of `old`."""
@@ -203,7 +205,9 @@ class OfferHistory:
             if each.since < gone.ended <= (each.ended or gone.ended)
         ]
 
-    def list_replacements_since(self, feature: str, old: str) -> list[tuple[str, str]]:
+    def list_replacements_since(
+        self, feature: str, old: str, *, of_places: bool
+    ) -> list[tuple[str, str]]:
         """Return each offer that has ended with `old` or later, paired with each replacement.
 
         A replacement is left out if its own options were already on offer on the last day of `old`.
@@ -216,7 +220,8 @@ class OfferHistory:
             for key, each in self.offers.items()
             if each.renewals and each.ended >= end and _feature_of(key) == feature
             for new in each.renewals
-            if self.offers[new].added >= end and self.offers[new].last_gap != end
+            if self.offers[new].find_last_growth(of_places=of_places) >= end
+            if self.offers[new].last_gap != end
         ]
 
     def list_named_renewals(self, feature: str, old: str, sold: Iterable[str]) -> list[str]:

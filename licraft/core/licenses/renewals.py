@@ -11,6 +11,7 @@ The counters of `core.licenses.license_terms` choose a code by this rule, and
 
 from collections import Counter
 from collections.abc import Collection, Mapping
+from functools import partial
 
 from licraft.core.licenses.editions import Editions
 from licraft.core.licenses.offer_history import options_of_terms
@@ -19,25 +20,29 @@ type Renewals = dict[str, frozenset[str]]
 """The digests of the options that renew a code, each with the options that it has dropped."""
 
 
-def find_renewals(feature: str, old: str, sold: Collection[str], editions: Editions) -> Renewals:
+def find_renewals(
+    feature: str, old: str, sold: Collection[str], editions: Editions, *, of_places: bool = False
+) -> Renewals:
     """Return those of the options `sold` that renew `old` without one that only older codes sell.
 
     A renewal says which code it replaces. If no code has the old options anymore, it can also be a
-    newer code with one of them. More seats for the same named users do not make it one.
+    newer code with one of them. More seats for the same named users do not make it one. They count
+    as a new sale of its options, except in a count `of_places`.
     """
     history = editions.history
     renewing = history.list_renewing_options(feature, old)
     if old in sold and not renewing:
         return {}
     options = frozenset(editions.of(old)) & frozenset[str]().union(*map(editions.of, sold))
-    new = [each for each in sold if not history.was_sold_beside(feature, old, each)]
-    changed = options.difference(*map(editions.of, new))
-    for before, after in history.list_replacements_since(feature, old) if changed else ():
-        # The options that an upgrade adds count as newly sold.
-        changed -= set(editions.of(after)).difference(editions.of(before))
+    is_beside = partial(history.was_sold_beside, feature, old)
+    grown = [each for each in sold if not is_beside(each, of_places=of_places)]
+    changed = options.difference(*map(editions.of, grown))
     if not changed:
         return {}
-    new = [each for each in new if not history.has_only_gained_seats(feature, old, each)]
+    for before, after in history.list_replacements_since(feature, old, of_places=of_places):
+        # The options that an upgrade adds count as newly sold.
+        changed -= set(editions.of(after)).difference(editions.of(before))
+    new = [each for each in grown if not is_beside(each, of_places=True)]
     # A code that differs from an older one only in its server options continues that one.
     older = {editions.of(each) for each in sold if each not in new}
     alike = [
