@@ -213,3 +213,21 @@ async def play_three_years(place, mode, key, seed):
 )
 async def test_orders_are_renewed_one_by_one_for_three_years(place, mode, key, seed):
     await play_three_years(place, mode, key, seed)
+
+
+@pytest.mark.parametrize("key", ["", "A"], ids=["plain", "with proof"])
+@pytest.mark.parametrize("versions", [(2, 2, 1), (2, 1, 2), (1, 2, 2)], ids=str)
+async def test_a_renewal_carries_a_named_user_rather_than_an_older_version_of_its_options(
+    key, versions
+):
+    old, older = Code(2, "pro", 2, support="26"), Code(1, "pro", 1, support="26")
+    async with open_world("pool", "named") as w:
+        await w.install((old, older))
+        for number, version in enumerate(versions):
+            assert await w.take(Need("pro", version, key), f"ann{number}")
+        await w.install((renew(old), older, replace(old, count=1)))
+        assert await w.take(Need("pro", 2, key), "bob")
+        assert not await w.take(Need(), "joe")
+        for number, version in enumerate(versions):
+            assert await w.take(Need("pro", version), f"ann{number}")
+        await w.ask_for_everything()

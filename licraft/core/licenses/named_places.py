@@ -295,13 +295,20 @@ def _reenter(
     current = (place.options,) if is_exact else names.list_current_options(place.options)
     if place.is_proved or any(names.classes[each].options in current for each in held):
         return held
+    is_too_old: dict[int, bool] = {}
     for options in current:
         best = _find_class(names.classes, Place(options, place.version))
-        for each in reversed(_list_versions(names.classes, options)):
-            if (best is None or each <= best) and (not must_fit or _can_enter(names, each, ())):
-                _count_user(names, held, -1)
-                _count_user(names, (*held, each), 1)
-                return (*held, each)
+        own = reversed(_list_versions(names.classes, options))
+        is_too_old |= {each: each != best for each in own if best is None or each <= best}
+    choices = list(is_too_old)
+    if len(current) > 1 and _list_versions(names.classes, place.options):
+        # Another order still has its options. The renewal comes before their older versions.
+        choices.sort(key=is_too_old.__getitem__)
+    for each in choices:
+        if not must_fit or _can_enter(names, each, ()):
+            _count_user(names, held, -1)
+            _count_user(names, (*held, each), 1)
+            return (*held, each)
     return held
 
 
