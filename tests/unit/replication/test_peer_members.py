@@ -70,7 +70,9 @@ def test_a_removed_server_is_notified_and_cannot_reconnect(tmp_path, caplog):
             alpha.peers.set_members(listed(addresses, "ab", 9))
             await until(lambda: not gamma.peers.connected)
             assert alpha.lost == ["gamma"]
-            assert "'gamma' is no longer a member of the pool" in gamma.peers.rejection_reason
+            assert "'gamma' is no longer a member of the pool" in caplog.text
+            # The refusal of its next attempt may already have replaced that reason.
+            assert "a member of the pool" in gamma.peers.rejection_reason
             assert not alpha.peers.send(Node("gamma"), {"type": "timeout_now", "term": 3})
             await asyncio.sleep(0.2)  # Gamma keeps trying to connect.
             assert alpha.peers.connected == {"beta"}
