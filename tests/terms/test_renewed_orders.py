@@ -6,6 +6,7 @@ from dataclasses import replace
 import pytest
 
 from licraft.core import state_version
+from licraft.core.licenses.named_places import list_held_versions
 from licraft.core.licenses.offer_history import CARRIES_SINCE
 from terms.oracle import Code, Need
 from terms.table import DEFAULT_GRACE, open_world
@@ -231,3 +232,21 @@ async def test_a_renewal_carries_a_named_user_rather_than_an_older_version_of_it
         for number, version in enumerate(versions):
             assert await w.take(Need("pro", version), f"ann{number}")
         await w.ask_for_everything()
+
+
+@pytest.mark.parametrize(("support", "version"), [("27", "2"), ("28", "1")])
+async def test_state_version_8_places_the_users_of_a_split_code_as_1_2_does(
+    monkeypatch, support, version
+):
+    """Servers of 1.2 apply the same log, so this must hold even where it gives an older version."""
+    monkeypatch.setattr(state_version, "LATEST_STATE_VERSION", CARRIES_SINCE - 1)
+    old = Code(2, "pro", 2, support="26")
+    one, other = (renew(old, count=1, support=year) for year in ("27", "28"))
+    older = replace(one, version=1, support=support)
+    async with open_world("pool", "named") as w:
+        await w.install((old,))
+        await start(w, "checkout", 2, Need("pro", 2))
+        await w.install((one, other, older))
+        names = w._server(w.pool).state.named_users["cad"]
+        versions = [list_held_versions(names, user) for user in ("ann0", "ann1")]
+        assert versions == [("2",), (version,)]
