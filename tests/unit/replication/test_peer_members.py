@@ -72,7 +72,11 @@ def test_a_removed_server_is_notified_and_cannot_reconnect(tmp_path, caplog):
             assert alpha.lost == ["gamma"]
             assert "'gamma' is no longer a member of the pool" in caplog.text
             # The refusal of its next attempt may already have replaced that reason.
-            assert "a member of the pool" in gamma.peers.rejection_reason
+            assert gamma.peers.rejection_reason in (
+                "'gamma' is no longer a member of the pool",
+                "'gamma' is not a member of the pool, according to 'alpha'",
+                "'gamma' is not a member of the pool, according to 'beta'",
+            )
             assert not alpha.peers.send(Node("gamma"), {"type": "timeout_now", "term": 3})
             await asyncio.sleep(0.2)  # Gamma keeps trying to connect.
             assert alpha.peers.connected == {"beta"}
