@@ -30,6 +30,7 @@ RELEASES = {
     "f6c723a7": "1.0.0",
     "3c3c8051": "1.1.0",
     "db725024": "1.2.0",
+    "39f8bd91": "2.0.0",
 }
 """The version that `licraft status` shows for each released commit.
 
